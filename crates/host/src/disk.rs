@@ -21,6 +21,29 @@ pub fn takes_no_writes(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
 }
 
+/// A file that only takes room. If the disk is full, it gives some up for a write in its directory or below.
+#[doc(hidden)]
+pub const RESERVE: &str = "hearth.reserve";
+
+/// Runs `write` once more if the disk is full and there is a [`RESERVE`]. That shrinks only by about the `bytes` that are
+/// needed, because the program that has filled the disk would take the rest.
+fn with_reserve(path: &Path, bytes: usize, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    /// For partly used blocks, and for the directory.
+    const MARGIN_BYTES: u64 = 32 * 1024;
+    let shrink = || {
+        let open = |folder: &Path| OpenOptions::new().write(true).open(folder.join(RESERVE)).ok();
+        let reserve = path.ancestors().skip(1).find_map(open)?;
+        let length = reserve.metadata().ok()?.len();
+        reserve
+            .set_len(length.saturating_sub(bytes as u64 + MARGIN_BYTES))
+            .ok()
+    };
+    match write() {
+        Err(error) if takes_no_writes(&error) && shrink().is_some() => write(),
+        written => written,
+    }
+}
+
 /// The most jobs that can be queued for the disk thread. When the queue is full, callers wait.
 const JOBS_MAX: usize = 1024;
 
@@ -79,6 +102,27 @@ impl Disk {
     }
 }
 
+fn append(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
+    let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+    let length = file.metadata()?.len();
+    let written = file.write_all(bytes).and_then(|()| {
+        if survives == Survives::PowerFailure {
+            file.sync_data()?;
+        }
+        // Sync the folder entry of a new file now. A later append may have to survive a power failure, and
+        // cannot tell that the file is new.
+        if length == 0 { sync_name(path) } else { Ok(()) }
+    });
+    if written.is_err() {
+        // Undo the failed append. Ignore an error here, so that the caller gets the error of the append.
+        let _ = match length {
+            0 => fs::remove_file(path),
+            _ => file.set_len(length),
+        };
+    }
+    written
+}
+
 struct SystemFiles;
 
 impl Files for SystemFiles {
@@ -94,28 +138,11 @@ impl Files for SystemFiles {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
-        atomic_file::replace(path, bytes, survives)
+        with_reserve(path, bytes.len(), || atomic_file::replace(path, bytes, survives))
     }
 
     fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
-        let mut file = OpenOptions::new().create(true).append(true).open(path)?;
-        let length = file.metadata()?.len();
-        let written = file.write_all(bytes).and_then(|()| {
-            if survives == Survives::PowerFailure {
-                file.sync_data()?;
-            }
-            // Sync the folder entry of a new file now. A later append may have to survive a power failure, and
-            // cannot tell that the file is new.
-            if length == 0 { sync_name(path) } else { Ok(()) }
-        });
-        if written.is_err() {
-            // Undo the failed append. Ignore an error here, so that the caller gets the error of the append.
-            let _ = match length {
-                0 => fs::remove_file(path),
-                _ => file.set_len(length),
-            };
-        }
-        written
+        with_reserve(path, bytes.len(), || append(path, bytes, survives))
     }
 
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()> {
@@ -135,7 +162,7 @@ impl Files for SystemFiles {
     fn create_folder(&self, path: &Path) -> io::Result<()> {
         let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
         let new: Vec<&Path> = path.ancestors().take_while(missing).collect();
-        fs::create_dir_all(path)?;
+        with_reserve(path, 0, || fs::create_dir_all(path))?;
         new.into_iter().try_for_each(sync_name)
     }
 

@@ -587,7 +587,7 @@ impl Ledger {
         state.check_lease(now);
         let left = |standing: &Standing| {
             standing
-                .reads_until
+                .lease_end()
                 .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
         };
         state.standing.as_ref().map_or(Duration::MAX, left)

@@ -72,9 +72,18 @@ pub mod internal {
 
     pub use crate::pending::majority::Majority;
 
-    pub fn set_majority(ledger: &crate::Ledger, majority: Majority) {
-        if let Some(standing) = &mut ledger.state.lock().standing {
-            standing.reached.majority = majority;
+    /// Whether another router has closed the whole server, and may not be there to open it again.
+    pub fn stays_closed(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
+        let state = ledger.state.lock();
+        let mut others = state.accounts[server.number].foreign.values();
+        (state.standing.as_ref()).is_some_and(|it| it.lacks_a_router) && others.any(|it| it.notice.whole)
+    }
+
+    pub fn set_majority(ledger: &crate::Ledger, majority: Majority, reads_until: Option<std::time::Instant>) {
+        let mut state = ledger.state.lock();
+        if let Some(standing) = &mut state.standing {
+            (standing.reached.majority, standing.reached.reads_until) = (majority, reads_until);
+            state.check_lease(servers::clock::now());
         }
     }
 

@@ -92,7 +92,7 @@ impl Keeper<'_> {
             let of_disk = self
                 .identity
                 .disk
-                .run(move |_| super::disk_room::problem(&name, &state))
+                .run(move |_| super::disk_room::check(&name, &state))
                 .await;
             self.offer_to_lead(of_disk.as_ref());
             problems.extend(of_disk);
@@ -259,7 +259,7 @@ impl Keeper<'_> {
         let view = Arc::clone(&self.membership.shared.cluster.as_ref()?.view.lock());
         let want = &view.wants.get(POOL)?.record;
         let lacks_own = (want.servers.iter()).any(|it| it.name == own.name && it.address != own.address);
-        record.new.clone_from(&want.servers);
+        record.ring.new.clone_from(&want.servers);
         record.spread = want.spread.clone().unwrap_or(record.spread);
         (record.phase == Phase::Steady && want.from == MEMBER && lacks_own).then_some(record)
     }

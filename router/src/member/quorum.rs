@@ -25,6 +25,8 @@ const TICK: Duration = Duration::from_millis(250);
 const START_TICK: Duration = Duration::from_millis(20);
 /// For how long a successful probe vouches for servers that do not answer their polls.
 const VOUCHES_FOR: Duration = Duration::from_secs(1);
+/// For how long a member may read after half of the servers have answered.
+const READS_FOR: Duration = Duration::from_secs(3);
 
 impl Membership {
     /// The servers that accept a connection. It stops waiting once those are half.
@@ -45,13 +47,18 @@ impl Membership {
 
     pub(super) async fn watch_quorum(&self) -> Infallible {
         let (shared, mut quorum) = (&self.shared, Quorum::default());
+        let mut reads_until = None;
         let mut progress = shared.change.progress.subscribe();
         loop {
             let Some(ring) = self.ring().filter(|_| shared.settings.needs_half) else {
                 let _ = timeout(TICK * 4, progress.changed()).await;
                 continue;
             };
+            let began = clock::now();
             let majority = self.check_quorum(&ring, &mut quorum).await;
+            if quorum.is_confirmed() {
+                reads_until = (majority != Majority::NotNeeded).then_some(began + READS_FOR);
+            }
             let reach = quorum.reach();
             set_majority(
                 &shared.invalidations,
@@ -60,6 +67,7 @@ impl Membership {
                 } else {
                     majority
                 },
+                reads_until,
             );
             if *shared.reach.borrow() != reach && shared.reach.send_replace(reach) == Reach::Minority {
                 info!(event = "minority_ended", "this member serves again");
@@ -82,7 +90,13 @@ impl Membership {
         // In a large pool, only a few servers are polled.
         let is_quiet = answering.len() == polled.len() && !polled.is_empty() && !self.lacks_a_router();
         let is_excused = self.alone_with.lock().is_some();
-        if quorum.reach() == Reach::Enough && !is_excused && (has_half(ring, &answering) || is_quiet) {
+        // The last polls may be from before a pause.
+        let are_recent = self.pauses.awake_since() + READS_FOR <= began;
+        if quorum.reach() == Reach::Enough
+            && !is_excused
+            && are_recent
+            && (has_half(ring, &answering) || is_quiet)
+        {
             quorum.on_enough();
             return Majority::Needed(None);
         }

@@ -99,7 +99,8 @@ impl MemberStart {
             }
         });
         identity.open(Some(Box::new(|saved| {
-            open.send(saved).map_err(|_| "the process has ended".to_owned())
+            open.send(saved)
+                .map_err(|_unparsed| "the process has ended".to_owned())
         })))?;
         Ok(identity)
     }

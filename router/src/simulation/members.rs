@@ -50,5 +50,5 @@ fn members_keep_the_promises_and_need_no_command() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn thirty_more_seeds_of_members_keep_the_promises() {
-    check_seeds(3..33);
+    check_seeds(seeds_or(3..33));
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tests::client::Client;
 use tests::network::Network;
@@ -18,12 +19,15 @@ fn a_majority_replaces_a_dead_coordinator_and_its_machine_is_one_problem() {
     let mut site = Site::warm(&[2, 3, 4]);
     site.crash(2);
     for expected in ["web2", "coordinator on web3"] {
-        let said = site.status_says(
-            4,
-            1,
-            &[expected, "`hearth remove web2`", "Its keys lack a replica"],
-        );
-        assert_eq!(said.matches("Problem:").count(), 1, "{said}");
+        // At the moment of a takeover, the routers report that they have yet to reach the new coordinator.
+        eventually(PATIENCE, "there is one problem", || {
+            let said = site.status_says(
+                4,
+                1,
+                &[expected, "`hearth remove web2`", "Its keys lack a replica"],
+            );
+            (said.matches("Problem:").count() == 1).then_some(()).ok_or(said)
+        });
         site.has_keys("1");
     }
     let said = site.hearth(3, "remove web2 --yes");
@@ -42,7 +46,7 @@ fn a_sole_survivor_serves_only_by_order_and_until_another_member_answers() {
     let mut site = Site::warm(&[2, 3, 4]);
     site.crash(3);
     site.crash(4);
-    site.status_says(2, 1, &["Fewer than half", "`hearth promote` on web2"]);
+    site.status_says(2, 1, &["than half of the servers", "`hearth promote` on web2"]);
     assert_eq!(scrape::get(site.running[&2].admin(), "/readyz").0, 503);
     assert_eq!(hits(&mut site.client(2), "1"), 0);
     assert!(site.client(2).ask("delete other").starts_with("SERVER_ERROR"));
@@ -74,7 +78,7 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
     let machines = [1, 2, 3].map(|number| network.machine(number, Duration::ZERO));
     let site = Site::new(&[]);
     let token = format!("--admin-token {}", site.path("token"));
-    let _members = [0, 1, 2].map(|place| {
+    let members = [0, 1, 2].map(|place| {
         let state = site.path(&format!("state{place}"));
         let line = format!("serve --join 10.0.0.1,10.0.0.2,10.0.0.3 {token} --name web{place} --state {state} --persist off -t 1");
         machines[place].on(|| start(&words(&line)))
@@ -88,18 +92,24 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
             said.contains(expected).then_some(()).ok_or(said)
         });
     };
+    let store_at = |place: usize, value: &str| {
+        eventually(PATIENCE, "the majority stores all keys", || {
+            let mut client = client(place);
+            let mut replies = (0..KEYS).map(|key| {
+                client
+                    .try_set(&format!("key:{key}"), 0, value.as_bytes())
+                    .unwrap_or_default()
+            });
+            replies.find(|reply| reply != "STORED").map_or(Ok(()), Err)
+        });
+    };
     store(&mut client(0), "1");
 
     network.cut(&machines[0]);
-    status_says(0, "Fewer than half");
+    status_says(0, "than half of the servers");
     status_says(1, "coordinator on web1");
-    eventually(PATIENCE, "the majority stores all keys", || {
-        let mut client = client(1);
-        let mut replies =
-            (0..KEYS).map(|key| client.try_set(&format!("key:{key}"), 0, b"2").unwrap_or_default());
-        replies.find(|reply| reply != "STORED").map_or(Ok(()), Err)
-    });
-    assert_eq!(hits(&mut client(0), "2"), 0);
+    store_at(1, "2");
+    assert_eq!(hits(&mut client(0), "1"), 0);
 
     network.stretch(&machines[0], Duration::ZERO);
     eventually(PATIENCE, "it serves the new values", || {
@@ -108,4 +118,42 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
             .ok_or_else(|| "it misses".to_owned())
     });
     status_says(0, "All is well.");
+
+    // A suspended machine wakes without its network.
+    members[1].freeze();
+    network.cut(&machines[1]);
+    status_says(0, "coordinator on web0");
+    store_at(0, "3");
+    members[1].signal(Signal::CONT);
+    assert_eq!(hits(&mut client(1), "2"), 0);
+}
+
+#[test]
+fn a_stored_value_can_be_read_although_a_dead_router_has_closed_a_server() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    site.stop(&[3]);
+    eventually(PATIENCE, "web2 closes the server of web3", || {
+        site.store(2, "2");
+        let (_, metrics) = scrape::get(site.running[&4].admin(), "/metrics");
+        let is_closed = |line: &str| {
+            line.starts_with("router_replica_readable") && line.contains("web3") && line.ends_with(" 0")
+        };
+        metrics
+            .lines()
+            .any(is_closed)
+            .then_some(())
+            .ok_or_else(|| "it is read".to_owned())
+    });
+    site.crash(2);
+    site.boot(&[(3, "")]);
+    site.status_says(4, 1, &["coordinator on web3"]);
+    let mut client = site.client(4);
+    let mut stored = 0;
+    for key in (0..KEYS).map(|key| format!("new:{key}")) {
+        if client.try_set(&key, 0, b"3").is_ok_and(|reply| reply == "STORED") {
+            assert_eq!(client.get(&key), Some("3".into()), "{key}");
+            stored += 1;
+        }
+    }
+    assert!(stored > KEYS / 3, "{stored}");
 }

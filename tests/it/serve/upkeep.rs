@@ -231,3 +231,41 @@ fn status_states_the_capacity_that_the_smallest_member_leaves_and_its_evictions(
     let status: serde_json::Value = serde_json::from_str(&site.hearth(1, "status --json")).expect("JSON");
     assert_eq!(status["usable_capacity_bytes"]["main"], 6 << 20);
 }
+
+#[test]
+#[ignore = "needs namespaces"]
+fn a_full_disk_is_reported_and_its_reserve_takes_the_pending_deletes() {
+    let mut site = Site::new(&[2, 3]);
+    let state = site.path("state2");
+    fs::create_dir(&state).expect("a directory");
+    let with_tmpfs = || {
+        let mut command = Command::new("unshare");
+        let script = r#"mount -t tmpfs -o size=8m,mode=700 tmpfs "$0" && exec "$@""#;
+        command.args(["-rm", "sh", "-c", script, &state]);
+        command
+    };
+    if !with_tmpfs()
+        .arg("true")
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return crate::skipped("a full disk", "no mount namespace");
+    }
+    let mut command = with_tmpfs();
+    command
+        .arg(Program::Hearth.locate().expect("built"))
+        .args(site.line(2, ""));
+    let member = Killed(command.spawn().expect("it starts"));
+    site.boot(&[(3, "")]);
+    eventually(PATIENCE, "both members run", || {
+        let (code, said) = run(&site.command(3, "init"));
+        (code == 0).then_some(()).ok_or(said)
+    });
+    let mut client = Client::behind_router(([127, 0, 0, 2], site.running[&3].addr().port()).into());
+
+    let logs = format!("/proc/{}/root{state}/logs", member.0.id());
+    fs::write(logs, vec![0; 8 << 20]).expect_err("the file system is full");
+    site.status_says(3, 1, &["disk of web2 is full"]);
+    site.crash(3);
+    store(&mut client, "2");
+}

@@ -129,6 +129,9 @@ impl Exchange {
 
     /// Updates and returns this router's announcement of its pending deletes.
     pub(crate) fn compose(&mut self, state: &mut LedgerState, now: Instant) -> Arc<Statement> {
+        if let Some(standing) = &mut state.standing {
+            standing.lacks_a_router = self.is_one_missing || self.is_out_of_touch;
+        }
         self.replaces.retain(|_, (_, at)| now < *at + REMEMBERED_FOR);
         self.others
             .retain(|_, other| other.has_notices() || now < other.seen_at + REMEMBERED_FOR);

@@ -18,6 +18,8 @@ pub enum Majority {
 #[derive(Debug, Default)]
 pub(crate) struct Reached {
     pub majority: Majority,
+    /// Reads stop at this time, unless half of the servers have answered again. So a pause does not prolong them.
+    pub reads_until: Option<Instant>,
     /// Whether the last poll has had an answer, for each polled server.
     pub polled: BTreeMap<String, bool>,
 }

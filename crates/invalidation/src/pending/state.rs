@@ -149,7 +149,17 @@ pub(crate) struct Standing {
     /// be outdated.
     pub is_cut_off: bool,
     pub has_old_routers: bool,
+    /// Whether the coordinator is out of reach, or another router has lost its session.
+    pub lacks_a_router: bool,
     pub reached: super::majority::Reached,
+}
+
+impl Standing {
+    /// When reads must stop.
+    pub(crate) fn lease_end(&self) -> Option<Instant> {
+        let until = self.reads_until?;
+        Some(self.reached.reads_until.map_or(until, |limit| limit.min(until)))
+    }
 }
 
 /// The state of the server lists. A delete by pattern compares it before and after its wait, and repeats if it differs.
@@ -410,7 +420,7 @@ impl LedgerState {
     pub(crate) fn is_blind(&self, now: Instant) -> bool {
         self.standing
             .as_ref()
-            .is_some_and(|standing| standing.reads_until.is_none_or(|until| until <= now))
+            .is_some_and(|standing| standing.lease_end().is_none_or(|until| until <= now))
     }
 
     /// Whether the polls of the servers are too old to show the routers that serve without the coordinator.

@@ -243,7 +243,9 @@ impl<'m> Write<'m, '_> {
                 let others = &rest[1..if has_company { alike(rest) } else { 1 }];
                 let others = others.iter().map(|other| self.for_leader(other));
                 let run = Vec::from_iter([request].into_iter().chain(others));
+                let before = self.replies.len();
                 self.change(&run, run.len() == rest.len()).await;
+                self.withhold_unreadable(before, first);
                 steps += 1;
             }
         }
@@ -251,6 +253,25 @@ impl<'m> Write<'m, '_> {
         if only_refuses && self.survey.held.is_item() {
             let lacking = self.survey.seen.iter().filter(|(_, held)| *held == Held::Nothing);
             self.lacking.extend(lacking.map(|(member, _)| *member));
+        }
+    }
+
+    /// A client that gets `STORED` expects to read the value. It could not, if a lost router has closed the last replica.
+    fn withhold_unreadable(&mut self, from: usize, request: &OwnedRequest) {
+        let leader = self.survey.leader;
+        let is_closed = |member: &Member| {
+            !member.may_read(&request.key)
+                && invalidation::internal::stays_closed(&member.ledger, &member.account)
+        };
+        let mut reached = self
+            .survey
+            .team
+            .holders
+            .iter()
+            .filter(|member| !self.missed.has(member));
+        if request.op == Op::Set && is_closed(leader) && reached.all(|member| is_closed(member)) {
+            let stored = self.replies[from..].iter_mut().filter(|reply| is_done(reply));
+            stored.for_each(|reply| *reply = leader.unreadable().failing_as(leader.server.set_failure()));
         }
     }
 
