@@ -75,7 +75,7 @@ pub struct Target {
 
 /// The options of the commands that wait for a change.
 #[derive(Debug, clap::Args)]
-pub struct Wait {
+pub(crate) struct Wait {
     /// Longest time to wait. The change goes on afterwards. Example: 10m [default: no limit]
     #[arg(long, alias = "timeout", value_name = "TIME", value_parser = service::amount::time)]
     pub(crate) within: Option<Duration>,

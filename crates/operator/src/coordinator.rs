@@ -8,7 +8,9 @@ use crate::text::paragraph;
 pub(crate) fn plan(plan: &Promotion) -> Result<String, String> {
     let risk = format!(
         "{} reaches fewer than half of the servers, and will serve all the same until another one answers. If the other \
-         machines run beyond a network partition, clients on both sides can read stale values.",
+         machines run beyond a network partition, clients on both sides can read stale values. So can \
+         those of machines that return with their items while this one is off. Keys without a replica here cannot be \
+         stored until you remove the other machines.",
         plan.name
     );
     Ok(move_of_role(plan)? + &String::from_iter(plan.in_minority.then(|| paragraph("Warning: ", &risk))))

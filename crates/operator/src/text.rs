@@ -68,7 +68,8 @@ pub(crate) fn sentence(fragment: &str) -> String {
     let fragment = fragment.trim_end_matches('.');
     // Other first words may be the names of servers.
     let starts = [
-        "the ", "this ", "a ", "pool ", "only ", "cannot ", "some ", "items ", "two ", "another ",
+        "the ", "this ", "a ", "pool ", "only ", "cannot ", "some ", "items ", "two ", "another ", "fewer ",
+        "several ",
     ];
     match starts.iter().any(|start| fragment.starts_with(start)) {
         true => format!("{}{}.", fragment[..1].to_uppercase(), &fragment[1..]),

@@ -122,7 +122,7 @@ pub(super) fn consequences(cluster: &Overview, server: &Server) -> Option<String
         .any(|pool| pool.copies > down(cluster).count())
     {
         true => "Its keys lack a replica",
-        false => "Keys that have no other replica miss",
+        false => "Keys that have no other replica cannot be read or stored",
     };
     let role = match has_role(cluster, server) {
         true => {
@@ -143,8 +143,11 @@ fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
         true => "run `hearth promote` on another machine, and then",
         false => "run",
     };
+    // The removal of one machine would wait for the others that are down.
+    let others = down(cluster).filter(|it| it.name != server.name);
+    let others = String::from_iter(others.map(|it| format!(" {}", it.name)));
     format!(
-        "Start the machine {name}, which takes its place again by itself, and restart no other one meanwhile. If it is gone for good, {first} `hearth remove {name}`.",
+        "Start the machine {name}, which takes its place again by itself, and restart no other one meanwhile. If it is gone for good, {first} `hearth remove {name}{others}`.",
         name = server.name
     )
 }

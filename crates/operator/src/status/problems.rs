@@ -243,7 +243,7 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let mut notes = BTreeSet::from_iter(members::notes(cluster));
-    if cluster.unknown_routers() > 0 {
+    if cluster.unknown_routers() > 0 && !members::is_one_down(cluster) {
         notes.insert("Give each router whose state is \"unknown\" an --admin address that the others reach. Up to 64 other routers are asked.".to_owned());
     }
     if cluster.unlisted_routers > 0 {
