@@ -52,3 +52,5 @@ overrides:
     scripts: { postinstall: ops/package/postinstall, preremove: ops/package/preremove, postremove: ops/package/postremove }
   apk:
     scripts: { preinstall: ops/package/preinstall.apk, preremove: ops/package/preremove.apk }
+apk:
+  scripts: { postupgrade: ops/package/postupgrade.apk }
