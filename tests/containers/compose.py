@@ -21,13 +21,17 @@ class Project:
         self.addresses = {name: engine.new_address() for name in self.services}
         assert all(volume.split(":")[0] in file["volumes"] for service in self.services.values() for volume in service.get("volumes", []))
 
-    def up(self, name: str) -> Container:
+    def start(self, name: str) -> Container:
         service = self.services[name]
         options = [f"--add-host={host}:{address}" for host, address in self.addresses.items()]
         options += [f"--env={variable}={value}" for variable, value in service.get("environment", {}).items()]
         options += [f"--volume={self.name}_{volume}" for volume in service.get("volumes", [])]
         options += [f"--entrypoint={json.dumps(service['entrypoint'])}"] if "entrypoint" in service else []
-        container = self.engine.start([*options, IMAGE, *service["command"]], self.addresses[name])
+        options += [f"--{key.replace('_', '-')}={service[key]}" for key in ("hostname", "shm_size") if key in service]
+        return self.engine.start([*options, IMAGE, *service.get("command", [])], self.addresses[name])
+
+    def up(self, name: str) -> Container:
+        service, container = self.services[name], self.start(name)
         container.wait_until_ready()
         wait(f"{name} is healthy", lambda: container.attempt(*service["healthcheck"]["test"][1:]).returncode == 0)
         return container
@@ -66,4 +70,34 @@ def a_server_leaves_the_replicated_cluster_without_lost_keys(engine: Engine) -> 
     remove_a_server(engine, "replicated")
 
 
-TESTS = [a_server_leaves_the_sharded_cluster_without_lost_keys, a_server_leaves_the_replicated_cluster_without_lost_keys]
+def three_members_stay_one_cluster_when_their_addresses_shift(engine: Engine) -> None:
+    project, names = Project(engine, "members"), ["cache1", "cache2", "cache3"]
+
+    def has_one_cluster(members: list[Container], value: bytes) -> None:
+        for member in members:
+            wait("all is well", lambda: member.attempt("hearth", "status").returncode == 0)  # noqa: B023
+            member.execute(*project.services["cache1"]["healthcheck"]["test"][1:])
+            assert "outlast a restart" not in member.log()
+        client = Client(members[0].address)
+        assert all(client.set(key, value) == b"STORED" for key in KEYS)
+        assert all(Client(member.address).get(*KEYS) == [value] * len(KEYS) for member in members)
+        for member in members:
+            member.stop()
+            member.remove()
+
+    token = project.start("token")
+    assert token.exit_code() == 0, token.log()
+    token.remove()
+    members = list(map(project.start, names))
+    wait("the cluster is founded", lambda: members[0].attempt("hearth", "init").returncode == 0)
+    has_one_cluster(members, b"first")
+    shifted = [*(project.addresses[name] for name in names[1:]), engine.new_address()]
+    project.addresses.update(zip(names, shifted, strict=True))
+    has_one_cluster(list(map(project.start, names)), b"second")
+
+
+TESTS = [
+    a_server_leaves_the_sharded_cluster_without_lost_keys,
+    a_server_leaves_the_replicated_cluster_without_lost_keys,
+    three_members_stay_one_cluster_when_their_addresses_shift,
+]

@@ -1,11 +1,14 @@
 """The systemd units, under the systemd of this machine. The container has the machine's /usr and an /etc of its own."""
 
 import re
+import runpy
 import shutil
+import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from engine import ROOT, Container, Engine, recipe, wait
+from engine import ROOT, Container, Engine, attempt, recipe, wait
 
 MEMBER, NODE, ROUTER = "hearth", "hearth-cache-node", "hearth-router"
 LOGIN = "set login 0 0 11\r\nshop secret\r\n"
@@ -155,7 +158,38 @@ def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(en
     second.remove()
 
 
+def real_clients_do_not_notice_a_restart_or_an_upgrade_of_their_member(engine: Engine) -> None:
+    programs = runpy.run_path(str(ROOT / "tests/bench/sessions.py"))["CLIENTS"]
+    probes = {"PHP": "new Memcached();", "Django": "import django, pymemcache", "Dalli": "require 'dalli'"}
+    machine, _ = boot(engine)
+    machine.execute("systemctl", "start", MEMBER)
+    inside, clients = ["nsenter", "--net", "--target", str(machine.state()["Pid"])], {}
+    for name, program in programs.items():
+        if not shutil.which(program[0]) or attempt(*program[:2], probes[name]).returncode:
+            print(f"skipped: {name} under systemd: it is not installed")
+            continue
+        client = subprocess.Popen([*inside, *program, name, "5", "new"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        assert client.stdout and client.stdout.readline() == "ready\n", name
+        clients[name] = client
+    for event in ["systemctl", "restart", MEMBER], ["sh", "/ops/package/postinstall", "configure"]:
+        machine.execute(*event)
+        wait_until_ready(machine, MEMBER, 9311)
+        # Each user visits meanwhile.
+        time.sleep(1)
+    for name, client in clients.items():
+        requests, logouts, errors, _ = map(int, client.communicate()[0].split())
+        assert requests > 0 and (logouts, errors) == (0, 0), (name, requests, logouts, errors)
+
+    # After a crash, systemd still has the sockets, so the very next connection is served.
+    machine.execute("systemctl", "kill", "--signal=KILL", MEMBER)
+    show = ["systemctl", "show", "--property=MainPID,NRestarts", MEMBER]
+    wait("the member has ended", lambda: {"MainPID=0", "NRestarts=1"} & set(machine.execute(*show).split()))
+    assert "STORED" in machine.execute(*ASK, "set after 0 0 5\r\nvalue\r\n")
+    machine.remove()
+
+
 TESTS = [
+    real_clients_do_not_notice_a_restart_or_an_upgrade_of_their_member,
     the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items,
     the_units_keep_items_offer_sockets_and_read_the_users_of_root,
     the_node_restores_what_it_saved_as_a_dynamic_user,
