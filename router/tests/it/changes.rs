@@ -17,6 +17,10 @@ struct Following {
 
 impl Following {
     fn start(server: SocketAddr, route: &Value) -> Self {
+        Self::with(server, route, true)
+    }
+
+    fn with(server: SocketAddr, route: &Value, has_state: bool) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name| folder.path().join(name).to_str().expect("a path").to_owned();
         let (config, rules, state) = (path("router.json"), path("rules.toml"), path("state"));
@@ -24,7 +28,9 @@ impl Following {
         std::fs::write(&config, routes.to_string()).expect("written");
         let rule = "repeat_after = '0s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}']";
         std::fs::write(&rules, rule).expect("written");
-        let router = router(&["-c", &config, "--invalidation-rules", &rules, "--state", &state]);
+        let mut options = vec!["-c", &config, "--invalidation-rules", &rules];
+        options.extend(["--state", &state].into_iter().filter(|_| has_state));
+        let router = router(&options);
         Self {
             admin: router.admin_addr().expect("an admin address"),
             router,
@@ -88,7 +94,7 @@ fn deletes_for_a_server_that_is_down_rest_in_the_ledger() {
 }
 
 #[test]
-fn a_refused_delete_is_not_counted_as_done() {
+fn a_refused_delete_counts_as_done_only_if_it_is_saved_as_pending() {
     let refusing = fake_server(|stream| {
         std::thread::spawn(move || {
             for _request in BufReader::new(&stream).lines().map_while(Result::ok) {
@@ -96,7 +102,11 @@ fn a_refused_delete_is_not_counted_as_done() {
             }
         });
     });
-    let following = Following::start(refusing, &json!("PoolRoute|A"));
+    let saving = Following::start(refusing, &json!("PoolRoute|A"));
+    saving.post(&deleted_rows(0..1));
+    assert!(metric(saving.admin, "router_spool_bytes") > 0.0);
+
+    let following = Following::with(refusing, &json!("PoolRoute|A"), false);
     let (status, _) = http(
         following.admin,
         "POST",
