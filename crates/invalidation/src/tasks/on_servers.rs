@@ -93,7 +93,7 @@ struct Link {
     bulletin: Option<BulletinCopy>,
 }
 
-/// Reads the [bulletin](crate::notices::bulletin) of the cluster with this `prefix` from any server. It records nothing,
+/// Reads the bulletin of the cluster with this `prefix` from any server. It records nothing,
 /// because the server may not be the cluster's.
 pub async fn read_bulletin(ledger: &Ledger, prefix: &str, server: &Server) -> io::Result<Option<String>> {
     let key = own_items::lasting::coordinator_of(&own_items::lasting::notices_of(prefix));
