@@ -109,7 +109,7 @@ fn a_server_that_is_still_sending_is_not_given_up() {
     });
     assert_eq!(
         server.connections(),
-        3,
-        "one for the kind of server, one for the page's statistics, and one for all requests"
+        4,
+        "two for the kind of a server that gives no `stats`, one for the page's statistics, and one for all requests"
     );
 }
