@@ -24,7 +24,7 @@ use crate::control::ListChange;
 use crate::role::Role;
 use crate::route::config::definition::ServerList;
 
-/// The pause between two looks while the member is about to take its place, and otherwise. At rest, a look asks nobody.
+/// The intervals between membership checks: while the member joins or moves, and at rest, when a check needs no network.
 const BUSY: Duration = Duration::from_millis(250);
 const USUAL: Duration = Duration::from_secs(1);
 /// How often a member at rest looks up the names of `--join`, and checks that they lead to no other cluster.
@@ -307,7 +307,7 @@ impl Keeper<'_> {
         Look(problems, pause)
     }
 
-    /// `hearth status` reports the coordinator. Only this member can tell that its token is the cause.
+    /// Checks for a differing admin token, and considers a takeover. `hearth status` reports the lost coordinator itself.
     async fn without_coordinator(&mut self, own: &Member) -> Look {
         let is_new = own.server.is_some() && self.identity.saved.place.is_none();
         let mut problems = Vec::from_iter(is_new.then(|| not_joined(&own.name, "")));

@@ -1,4 +1,4 @@
-//! Notices the pauses of a member's own process. What it has not heard meanwhile says nothing about the others.
+//! Detects pauses of this process, so that their time does not count as silence of the other members.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};

@@ -51,7 +51,7 @@ impl Membership {
         let _nobody_takes_it = timeout(HAND_OVER_MAX, offer).await;
     }
 
-    /// Tells the others for how long this member has lacked the coordinator, and takes over if that falls to it.
+    /// Publishes how long the coordinator has been silent, and takes the role if the majority's order picks this member.
     pub(super) async fn consider_takeover(&self, role: &Role, survey: &Survey) -> Result<(), PromoteError> {
         let since = role
             .heard_at()

@@ -340,7 +340,7 @@ impl Role {
             .map_err(|error| PromoteError(format!("this router cannot write its state directory: {error}")))
     }
 
-    /// Takes the role from a coordinator that is stopping. It asks nobody else, because a dead router would delay that.
+    /// Takes the role from a stopping coordinator. It polls no other router, because a dead one would delay the hand-over.
     pub(crate) async fn relieve(&self) -> Result<(), PromoteError> {
         let mut written = self.turn.lock().await;
         let Own { report, via, .. } = self.own();

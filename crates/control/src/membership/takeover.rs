@@ -70,7 +70,7 @@ mod tests {
     use crate::role::tests::report;
     use crate::role::{Standing, founding};
 
-    /// `NAME`, changed by words behind `+`. It has not heard the coordinator `a` for long.
+    /// The report of the member `NAME`, with modifiers after `+`. By default, the coordinator `a` has long been silent.
     fn member(text: &str) -> Report {
         let (name, has) = (&text[..1], |word| text.contains(word));
         let origin = Origin {
