@@ -7,9 +7,12 @@ use std::path::Path;
 use atomic_file::Survives;
 
 use crate::History;
+use crate::cluster::ClusterHistory;
+use crate::image::Damaged;
 
 /// Name of the file in the folder of `--persist` or `--state`.
 const NAME: &str = "history";
+const CLUSTER_NAME: &str = "cluster-history";
 /// The maximum size of a history file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -18,7 +21,19 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// Fails if the file cannot be read, or is damaged.
 pub fn load(folder: &Path) -> io::Result<Option<History>> {
-    let file = match File::open(folder.join(NAME)) {
+    read(&folder.join(NAME), History::from_bytes)
+}
+
+/// Like [`load`], for the history of the whole cluster.
+///
+/// # Errors
+/// Fails if the file cannot be read, or is damaged.
+pub fn load_cluster(directory: &Path) -> io::Result<Option<ClusterHistory>> {
+    read(&directory.join(CLUSTER_NAME), ClusterHistory::from_bytes)
+}
+
+fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Damaged>) -> io::Result<Option<T>> {
+    let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
@@ -27,7 +42,7 @@ pub fn load(folder: &Path) -> io::Result<Option<History>> {
     }
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    History::from_bytes(&bytes).map(Some).map_err(io::Error::other)
+    parse(&bytes).map(Some).map_err(io::Error::other)
 }
 
 /// Atomically replaces the history file in this folder.
@@ -36,4 +51,16 @@ pub fn load(folder: &Path) -> io::Result<Option<History>> {
 /// Fails if the file cannot be written.
 pub fn save(folder: &Path, history: &History) -> io::Result<()> {
     atomic_file::replace(&folder.join(NAME), &history.to_bytes(), Survives::ProcessCrash)
+}
+
+/// Like [`save`], for the history of the whole cluster.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn save_cluster(directory: &Path, history: &ClusterHistory) -> io::Result<()> {
+    atomic_file::replace(
+        &directory.join(CLUSTER_NAME),
+        &history.to_bytes(),
+        Survives::ProcessCrash,
+    )
 }

@@ -43,14 +43,21 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }
 
-fn put_steps<S>(out: &mut Vec<u8>, series: &Series<S>) {
+pub(crate) fn put_steps<S>(out: &mut Vec<u8>, series: &Series<S>) {
     out.extend_from_slice(&series.newest.to_le_bytes());
     let numbers = series.cells.iter().flatten();
     numbers.for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
 }
 
+/// The bytes before a final checksum that is right.
+pub(crate) fn checked(bytes: &[u8]) -> Result<&[u8], Damaged> {
+    let (content, checksum) = bytes.split_last_chunk().ok_or(Damaged)?;
+    let is_whole = crc32fast::hash(content) == u32::from_le_bytes(*checksum);
+    is_whole.then_some(content).ok_or(Damaged)
+}
+
 /// A cursor that reads fields from the front of a byte slice.
-struct Fields<'b>(&'b [u8]);
+pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 
 impl Fields<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Damaged> {
@@ -59,7 +66,7 @@ impl Fields<'_> {
         Ok(*field)
     }
 
-    fn u32(&mut self) -> Result<u32, Damaged> {
+    pub(crate) fn u32(&mut self) -> Result<u32, Damaged> {
         self.take().map(u32::from_le_bytes)
     }
 
@@ -87,7 +94,7 @@ impl Fields<'_> {
         is_there.then(|| read(self)).transpose()
     }
 
-    fn steps<S: Step>(&mut self, subject: Subject) -> Result<Series<S>, Damaged> {
+    pub(crate) fn steps<S: Step>(&mut self, subject: Subject) -> Result<Series<S>, Damaged> {
         let mut series = Series::new(subject);
         series.newest = self.u64()?;
         for number in series.cells.iter_mut().flatten() {
@@ -157,11 +164,7 @@ impl History {
     /// # Errors
     /// Fails if the bytes have another format, or are truncated or corrupt.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Damaged> {
-        let (content, checksum) = bytes.split_last_chunk().ok_or(Damaged)?;
-        if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
-            return Err(Damaged);
-        }
-        let mut fields = Fields(content.strip_prefix(MAGIC).ok_or(Damaged)?);
+        let mut fields = Fields(checked(bytes)?.strip_prefix(MAGIC).ok_or(Damaged)?);
         let format = fields.u32()?;
         if !(1..=FORMAT).contains(&format) {
             return Err(Damaged);

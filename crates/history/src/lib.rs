@@ -9,7 +9,6 @@
 //!
 //! A history always uses less than 1 MiB. It reads no clock: callers pass the Unix time.
 
-mod file;
 mod marks;
 mod point;
 
@@ -17,8 +16,36 @@ mod series;
 
 mod alerts;
 mod image;
+mod machines;
 mod reasons;
 mod view;
+
+mod cluster;
+
+mod file;
+
+/// Items that only Hearth's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster::{ClusterHistory, LastStep};
+    pub use crate::file::{load_cluster, save_cluster};
+    pub use crate::machines::Machines;
+    use crate::{History, Point, Subject};
+
+    /// Like [`History::record`], for one machine of several. Each alert ends with `suffix`.
+    pub fn record_with_suffix(
+        history: &mut History,
+        now: u64,
+        points: impl IntoIterator<Item = (Subject, Point)>,
+        suffix: &str,
+    ) {
+        for index in history.put(now, points) {
+            for (tone, text) in crate::alerts::beginning(&history.series[index], &history.last) {
+                history.mark(now, tone, text + suffix);
+            }
+        }
+    }
+}
 
 use std::collections::VecDeque;
 
@@ -64,6 +91,11 @@ impl History {
     /// Records each subject's metrics since the last call, and adds an event for each alert that starts now.
     /// If there are too many subjects, the first ones are kept.
     pub fn record(&mut self, now: u64, points: impl IntoIterator<Item = (Subject, Point)>) {
+        internal::record_with_suffix(self, now, points, "");
+    }
+
+    /// Returns the places of the series that have got a point.
+    fn put(&mut self, now: u64, points: impl IntoIterator<Item = (Subject, Point)>) -> Vec<usize> {
         self.advance(now);
         let step = self.last[0];
         let mut current = Vec::new();
@@ -74,10 +106,8 @@ impl History {
             };
             self.series[index].put(0, step, &point);
             current.push(index);
-            for (tone, text) in alerts::beginning(&self.series[index], &self.last) {
-                self.mark(now, tone, text);
-            }
         }
+        current
     }
 
     /// Adds a series for a new subject and returns its index. If the history is full, replaces the series

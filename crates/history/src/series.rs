@@ -140,6 +140,14 @@ impl<S: Step> Series<S> {
         S::unpack(&self.cells[Self::cell(level, step)])
     }
 
+    /// Takes these cells from a series whose newest steps are the same.
+    pub(crate) fn copy_cells(&mut self, other: &Self, cells: &[usize]) {
+        cells
+            .iter()
+            .for_each(|cell| self.cells[*cell] = other.cells[*cell]);
+        self.newest = self.newest.max(other.newest);
+    }
+
     fn clear(&mut self, level: usize, steps: impl Iterator<Item = u64>) {
         for step in steps {
             self.cells[Self::cell(level, step)] = [UNKNOWN; MEASURES];
