@@ -29,7 +29,7 @@ pub(crate) enum DumpFormat {
 }
 
 /// A listing of selected keys reports its progress each time it has looked at this many.
-const EXAMINED_STEP: u64 = 4096;
+const EXAMINED_STEP: u64 = 256;
 
 /// The keys on flash that take about as long to list as an index bucket in memory.
 const KEYS_PER_BUCKET: usize = 8;
@@ -43,7 +43,9 @@ struct Selected {
 }
 
 impl Selected {
-    fn examine(&mut self, key: &[u8]) -> bool {
+    /// The report stands among the lines of its keys, so that a router's progress follows what it has migrated.
+    fn examine(&mut self, key: &[u8], out: &mut BytesMut) -> bool {
+        self.report(EXAMINED_STEP, out);
         self.examined += 1;
         self.selection.keys.has(key)
     }
@@ -107,13 +109,13 @@ impl Dump {
     fn list_piece(&mut self, node: &Node, out: &mut BytesMut, waker: &Waker) -> io::Result<StreamProgress> {
         let epoch = node.store.unix_seconds(Seconds(0)).0;
         let style = self.style;
-        let mut is_listed = |key: &[u8]| {
+        let mut is_listed = |key: &[u8], out: &mut BytesMut| {
             self.selected
                 .as_mut()
-                .is_none_or(|selected| selected.examine(key))
+                .is_none_or(|selected| selected.examine(key, out))
         };
         let write_line = |out: &mut BytesMut, key: &[u8], item: Item<'_>| {
-            if !is_listed(key) {
+            if !is_listed(key, out) {
                 return;
             }
             let unix = |at: Seconds| epoch + u64::from(at.0);
@@ -143,18 +145,15 @@ impl Dump {
                     Poll::Ready(None) => None,
                 };
             }
-            for item in items
-                .iter()
-                .chain(&on_flash.returned()?)
-                .filter(|item| is_listed(&item.key))
-            {
-                style.write(out, || Line::of(item, node));
+            for item in items.iter().chain(&on_flash.returned()?) {
+                if is_listed(&item.key, out) {
+                    style.write(out, || Line::of(item, node));
+                }
             }
         }
-        if let Some(selected) = &mut self.selected {
-            // A segment of flash may hold only one item, and the router must hear that the list goes on.
-            let is_on_flash = self.walk.is_done();
-            selected.report(if is_on_flash { 1 } else { EXAMINED_STEP }, out);
+        // A segment of flash may hold only one item, and the router must hear that the list goes on.
+        if let Some(selected) = self.selected.as_mut().filter(|_| self.walk.is_done()) {
+            selected.report(1, out);
         }
         if let Some(progress) = progress {
             return Ok(progress);

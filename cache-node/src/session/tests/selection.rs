@@ -34,6 +34,21 @@ fn a_list_has_only_the_selected_keys_and_counts_all() {
 }
 
 #[test]
+fn the_count_of_examined_keys_keeps_up_with_the_listed_ones() {
+    let mut talk = Talk::new();
+    (0..2000).for_each(|key| drop(talk.text(&format!("set a{key} 0 0 1\r\nx\r\n"))));
+    let (mut listed, mut examined) = (0_u64, 0_u64);
+    for line in on_prefix(&mut talk, "a", "list").lines() {
+        listed += u64::from(line.starts_with("key="));
+        examined += line
+            .strip_prefix("examined=")
+            .map_or(0, |count| count.parse().unwrap());
+        assert!(listed.abs_diff(examined) <= 256, "{listed} {examined}");
+    }
+    assert_eq!((listed, examined), (2000, 2000));
+}
+
+#[test]
 fn forgotten_items_never_return_and_later_ones_stay() {
     for seed in 0..12 {
         let (folder, mut rng) = (tempfile::tempdir().unwrap(), SmallRng::seed_from_u64(seed));
