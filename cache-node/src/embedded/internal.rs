@@ -8,9 +8,9 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::resources;
+pub use crate::admin::Reports;
 use crate::config::{Additions, Config, Detach, Invocation, parse_with_additions};
 use crate::net::{self, StartError};
-use crate::node::Node;
 
 /// A valid command line.
 #[derive(Debug)]
@@ -69,12 +69,13 @@ impl Line {
             );
         }
         resources::check_container(&self.config);
-        let bound = net::bind(self.config, self.additions, || Ok(()))?;
+        let mut bound = net::bind(self.config, self.additions, || Ok(()))?;
         let node = Arc::clone(&bound.node);
         if saved == SavedItems::Flush {
             let now = node.store.seconds(node.now());
             node.store.flush(now, now);
         }
+        let reports = bound.reports.insert(Reports::new(&node)).clone();
         let (stop, stopped) = oneshot::channel::<()>();
         let serve = move || {
             let stop = || async { drop(stopped.await) };
@@ -82,13 +83,17 @@ impl Line {
         };
         let thread = std::thread::Builder::new().name("cache-node".to_owned());
         let thread = (thread.spawn(serve)).map_err(|error| StartError::system("start a thread", error))?;
-        Ok(Started { node, stop, thread })
+        Ok(Started {
+            reports,
+            stop,
+            thread,
+        })
     }
 }
 
 /// A running server.
 pub struct Started {
-    node: Arc<Node>,
+    reports: Reports,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<(), StartError>>,
 }
@@ -96,7 +101,11 @@ pub struct Started {
 impl Started {
     /// Reads the certificates and the users again.
     pub fn reload(&self) -> Result<(), String> {
-        self.node.reload().map_err(|error| error.to_string())
+        self.reports.node.reload().map_err(|error| error.to_string())
+    }
+
+    pub fn reports(&self) -> Reports {
+        self.reports.clone()
     }
 
     /// Whether the server has stopped by itself.

@@ -60,6 +60,7 @@ pub(crate) fn bind(
         node,
         addresses,
         admin_address,
+        reports: None,
         tcp,
         unix,
         admin,

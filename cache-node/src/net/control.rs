@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 use super::worker::{INBOX_CLIENTS, Worker};
 use super::{Bound, Phase, StartError};
-use crate::admin;
+use crate::admin::{self, Reports};
 use crate::clients::{CloseReason, State};
 use crate::clock::Stopwatch;
 use crate::node::Node;
@@ -54,9 +54,9 @@ where
     runtime.block_on(async {
         let node = Arc::clone(&bound.node);
         let stop = stop();
-        let recorder = bound.admin.is_some().then(|| Arc::new(Recorder::new(&node)));
-        let workers = start_workers(&mut { bound }, recorder.as_ref(), started)?;
-        let recorder = recorder.as_deref();
+        let reports = (bound.reports.clone()).or_else(|| bound.admin.is_some().then(|| Reports::new(&node)));
+        let workers = start_workers(&mut { bound }, reports.as_ref(), started)?;
+        let recorder = reports.as_ref().map(|reports| &*reports.recorder);
         tokio::spawn(forget(Arc::clone(&node)));
         tokio::select! {
             () = stop => info!("stopping: received a signal"),
@@ -98,7 +98,7 @@ struct Started {
 
 fn start_workers(
     bound: &mut Bound,
-    recorder: Option<&Arc<Recorder>>,
+    reports: Option<&Reports>,
     started: impl FnOnce(&Bound),
 ) -> Result<Started, StartError> {
     let (phase, phases) = watch::channel(Phase::Serving);
@@ -133,10 +133,9 @@ fn start_workers(
             });
         workers.push(thread.map_err(|error| StartError::system("start a thread", error))?);
     }
-    if let (Some(listener), Some(recorder)) = (bound.admin.take(), recorder) {
-        let (node, recorder) = (Arc::clone(&bound.node), Arc::clone(recorder));
+    if let (Some(listener), Some(reports)) = (bound.admin.take(), reports.cloned()) {
         tokio::spawn(async move {
-            if let Err(error) = admin::serve(listener, node, recorder).await {
+            if let Err(error) = admin::serve(listener, reports).await {
                 error!(%error, "the HTTP server of --admin stopped: metrics are missing until the node restarts");
             }
         });

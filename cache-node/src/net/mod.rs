@@ -71,6 +71,8 @@ pub(crate) struct Bound {
     /// The TCP listen addresses, with port 0 replaced by the port that the kernel assigned.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) admin_address: Option<SocketAddr>,
+    /// Set by a program that shows the node's figures itself.
+    pub(crate) reports: Option<crate::admin::Reports>,
     /// One set of listeners per worker.
     tcp: Vec<Vec<BoundListener>>,
     unix: Option<(std::os::unix::net::UnixListener, UnixSocket)>,
