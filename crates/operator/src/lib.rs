@@ -28,10 +28,5 @@ pub use commands::run;
 pub mod internal {
     pub use crate::args::{Init, Promote};
     pub use crate::commands::{init, run_promote};
-
-    /// The field `problems` of `hearth status --json`.
-    #[must_use]
-    pub fn problems(cluster: &admin_api::checks::Overview) -> serde_json::Value {
-        serde_json::json!(crate::status::problems(cluster))
-    }
+    pub use crate::status::findings::findings;
 }

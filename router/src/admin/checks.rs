@@ -158,7 +158,9 @@ pub(super) async fn of_cluster(
     });
     let others = others.iter().zip(answers).enumerate();
     let others = others.map(|(place, (other, answer))| {
-        let is_expected = place < ASKED_MAX && is_in_reach(other, &shared.control_settings.name);
+        // Members always reach each other, also in a trial on the loopback.
+        let is_expected = place < ASKED_MAX
+            && (admin.member.is_some() || is_in_reach(other, &shared.control_settings.name));
         router(
             other,
             answer,
@@ -174,9 +176,11 @@ pub(super) async fn of_cluster(
         routers: [own].into_iter().chain(others).collect(),
         unlisted_routers: peers::unlisted(shared),
     });
-    // The dashboard shows the same problems as `hearth status`.
+    // The dashboard shows the same findings as `hearth status`.
     let mut document = json!(overview);
-    document["problems"] = operator::internal::problems(&overview);
+    for (field, finding) in operator::internal::findings(&overview) {
+        document[field] = finding;
+    }
     answer(StatusCode::OK, &document)
 }
 

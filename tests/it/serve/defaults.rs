@@ -9,7 +9,7 @@ use tests::network::Network;
 use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
-use super::site::{KEYS, PATIENCE, Site, hits, run, start, stop, store, words};
+use super::site::{KEYS, PATIENCE, Site, has_server_at, hits, run, start, stop, store, words};
 use crate::manual::root;
 
 /// Removes the directory in /dev/shm that a member has logged.
@@ -145,10 +145,19 @@ fn members_find_their_addresses_and_name_a_closed_port() {
     let mut second = boot(2, "--name web2");
     status_says(1, 1, "Open TCP port 11212");
     machines[0].run(&format!("ip rule del {firewall}"));
-    status_says(1, 0, "web2 up 10.0.0.2:11212");
+    let web2_is_at = |address: &str| {
+        status_says(1, 0, "web2 up");
+        eventually(PATIENCE, address, || {
+            let (code, said) = machines[0].on(|| run(&words("status --json")));
+            (code == 0 && has_server_at(&said, "web2", address))
+                .then_some(())
+                .ok_or(said)
+        });
+    };
+    web2_is_at("10.0.0.2:11212");
 
     machines[1].run("ip address del 10.0.0.2/24 dev eth0; ip address add 10.0.0.9/24 dev eth0");
-    status_says(1, 0, "web2 up 10.0.0.9:11212");
+    web2_is_at("10.0.0.9:11212");
     status_says(2, 0, "2 of 2 replicas");
     assert!(second.is_running());
     assert_eq!(hits(&mut client(2), "1"), KEYS);

@@ -37,7 +37,7 @@ fn a_majority_replaces_a_dead_coordinator_and_its_machine_is_one_problem() {
     site.store(4, "2");
 
     site.boot(&[(2, "")]);
-    site.status_says(2, 0, &["`hearth add web2`", "3 routers"]);
+    site.status_says(2, 0, &["`hearth add web2`", "3 machines"]);
     site.has_keys("2");
 }
 

@@ -64,7 +64,7 @@ fn machines_join_and_all_may_restart_at_once() {
     site.has_keys("1");
     site.store(6, "2");
     site.stop(&[6]);
-    site.status_says(2, 0, &["3 routers"]);
+    site.status_says(2, 0, &["3 machines"]);
     for newcomer in [3, 5] {
         let (_, events) = scrape::get(site.admin(newcomer).parse().expect("an address"), "/misses");
         let names_the_founder = events.contains("web2 joined") || events.contains("web2 and web3 joined");

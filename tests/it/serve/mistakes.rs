@@ -42,7 +42,7 @@ fn a_member_neither_follows_a_join_into_another_cluster_nor_serves_alone() {
     site.status_says(
         2,
         1,
-        &["--join leads to another cluster", &other.admin(4), "2 routers"],
+        &["--join leads to another cluster", &other.admin(4), "2 machines"],
     );
     site.has_keys("1");
     let (code, said) = run(&site.line(5, &format!("--join {},{}", site.admin(2), other.admin(4))));

@@ -36,6 +36,13 @@ pub(super) fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
+/// Whether the output of `status --json` has this machine as up, with its server at `address`.
+pub(super) fn has_server_at(status: &str, name: &str, address: &str) -> bool {
+    let status: Value = serde_json::from_str(status).unwrap_or_default();
+    let mut machines = status["machines"].as_array().into_iter().flatten();
+    machines.any(|it| it["name"] == name && it["state"] == "up" && it["address"] == address)
+}
+
 pub(super) fn start(words: &[String]) -> Process {
     let args = Vec::from_iter(words.iter().map(String::as_str));
     Process::try_start(Program::Hearth, &args).unwrap_or_else(|error| panic!("{args:?}: {error}"))

@@ -46,7 +46,9 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     answer["usable_capacity_bytes"] = json!(BTreeMap::from_iter(capacities));
     let verdict = status::Verdict::of(&cluster, &problems);
     answer["ok"] = json!(verdict == status::Verdict::Well);
-    (answer["problems"], answer["notes"]) = (json!(problems), json!(notes));
+    for (field, finding) in status::findings::findings(&cluster) {
+        answer[field] = finding;
+    }
     session.result(&answer, &status::text(&cluster, &problems, &notes));
     Ok(ExitCode::from(verdict as u8))
 }

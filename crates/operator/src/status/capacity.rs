@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 
 use admin_api::checks::{Overview, Pool, Server};
+use serde::Serialize;
 
-use crate::text::{bytes, several};
+use super::overview::Cluster as _;
+use crate::text::{bytes, count, percent, several};
 
 /// A note appears if a pool can use less than this share of its servers' memory.
 const USABLE_SHARE_MIN: f64 = 0.95;
@@ -44,6 +46,61 @@ impl<'p> Capacity<'p> {
             first_full,
             balanced_bytes: limits.into_iter().fold(0, u64::saturating_add) / copies as u64,
         })
+    }
+}
+
+/// What the pool of members holds, with each key counted once. If servers evict, some keys have a single replica, so
+/// that there are somewhat more.
+#[derive(Debug, Serialize)]
+pub(super) struct Held {
+    items: u64,
+    bytes: u64,
+    /// `None` unless each server has reported its limit.
+    usable_bytes: Option<u64>,
+    /// The share of its limit that the fullest server uses. That one evicts first.
+    full: f64,
+}
+
+impl Held {
+    /// Servers that are down or being refilled count like the mean of the others. `None` if there are no others.
+    #[expect(clippy::cast_possible_truncation, reason = "an estimate")]
+    pub(super) fn of(cluster: &Overview) -> Option<Self> {
+        let (pool, change) = (cluster.pools.first()?, cluster.change());
+        // Until a resize has ended, the former servers have all keys.
+        let resize = change.pools.get(&pool.name);
+        let holds_keys =
+            |server: &&Server| resize.is_none_or(|it| it.old.iter().any(|old| old.name == server.name));
+        let servers = Vec::from_iter(pool.servers.iter().filter(holds_keys));
+        let filling = change.copies.get(&pool.name).map(|copies| &copies.filling);
+        let whole = servers
+            .iter()
+            .filter(|it| filling.is_none_or(|filling| !filling.contains(&it.name)));
+        let whole = Vec::from_iter(whole.filter_map(|it| Some((it.items?, it.bytes?, it.limit_bytes?))));
+        let full = whole
+            .iter()
+            .map(|(_, used, limit)| *used as f64 / (*limit).max(1) as f64)
+            .reduce(f64::max)?;
+        let scale = servers.len() as f64 / whole.len() as f64 / pool.copies.clamp(1, servers.len()) as f64;
+        let once = |of: fn(&(u64, u64, u64)) -> u64| {
+            (whole.iter().map(|it| of(it) as f64).sum::<f64>() * scale).round() as u64
+        };
+        let unreplicated =
+            (pool.copies.min(servers.len()) < 2 && whole.len() == servers.len()).then(|| once(|it| it.2));
+        Some(Self {
+            items: once(|it| it.0),
+            bytes: once(|it| it.1),
+            usable_bytes: Capacity::of(pool).map(|it| it.usable_bytes).or(unreplicated),
+            full,
+        })
+    }
+
+    pub(super) fn summary(&self) -> String {
+        format!(
+            "{} full: about {} items in {}, each counted once",
+            percent(self.full),
+            count(self.items),
+            bytes(self.bytes)
+        )
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn members(cluster: &Overview) -> impl Iterator<Item = &Member> {
 }
 
 /// The member that was asked.
-fn own(cluster: &Overview) -> Option<&Member> {
+pub(super) fn own(cluster: &Overview) -> Option<&Member> {
     cluster.routers.first()?.report.as_ref()?.member.as_ref()
 }
 
@@ -281,10 +281,12 @@ mod tests {
         cluster["routers"].as_array_mut().unwrap().rotate_right(1);
         let cluster = from_value(cluster).unwrap();
         let screen = text(&cluster, &problems(&cluster), &notes(&cluster));
-        let routers = screen
-            .lines()
-            .filter_map(|line| line.strip_prefix("web")?.split_once(":9311  "));
-        assert!(routers.map(|(number, _)| number).eq(["1", "2", "3"]), "{screen}");
+        let rows = screen.lines().filter(|line| line.starts_with("web"));
+        let rows = rows.map(|row| Vec::from_iter(row.split_whitespace().take(3)).join(" "));
+        assert!(
+            rows.eq(["web1 up yes", "web2 DOWN no", "web3 up yes"]),
+            "{screen}"
+        );
         let screen = Vec::from_iter(screen.split_whitespace()).join(" ");
         for words in [
             "Problem:",
@@ -294,6 +296,49 @@ mod tests {
         ] {
             assert_eq!(screen.matches(words).count(), 1, "{words}: {screen}");
         }
+    }
+
+    #[test]
+    fn a_machine_has_one_row_with_its_clients_and_its_server_and_items_count_once() {
+        let mut cluster = cluster(3);
+        for (place, hits) in [900, 970, 500].into_iter().enumerate() {
+            let report = &mut cluster["routers"][place]["report"];
+            (report["hits_per_second"], report["misses_per_second"]) = (json!(hits), json!(1000 - hits));
+            report["requests_per_second"] = json!(12_000);
+            report["change"]["cluster"] = json!({"name": "default", "coordinator": {"name": "web3:9311"}});
+            let figures = json!({"items": 8_000_000, "bytes": 3_u64 << 30, "limit_bytes": 4_u64 << 30, "evictions": 0, "latency_seconds": 0.0002});
+            let server = cluster["pools"][0]["servers"][place].as_object_mut().unwrap();
+            server.extend(figures.as_object().unwrap().clone());
+        }
+        let screen = |cluster: &Value| {
+            let cluster = from_value(cluster.clone()).unwrap();
+            let screen = text(&cluster, &problems(&cluster), &notes(&cluster));
+            assert!(screen.lines().all(|line| line.chars().count() <= 80), "{screen}");
+            Vec::from_iter(screen.split_whitespace()).join(" ")
+        };
+        let healthy = screen(&cluster);
+        for words in [
+            "3 machines, coordinator on web3",
+            "web3 up coordinator yes 50.0 % 12,000 8.0 M 75 % 0 0.20 ms",
+            "75.0 % full: about 12,000,000 items in 4.5 GiB",
+            "any one machine may stop now",
+        ] {
+            assert!(healthy.contains(words), "{words}: {healthy}");
+        }
+        // A machine that has stopped in good order is no longer among the routers.
+        cluster["routers"].as_array_mut().unwrap().remove(1);
+        cluster["pools"][0]["servers"][1] =
+            json!({"name": "web2", "address": "10.0.0.2:11212", "error": "refused"});
+        let stopped = screen(&cluster);
+        for words in [
+            "web2 DOWN no",
+            "about 12,000,000 items",
+            "no machine may stop yet",
+        ] {
+            assert!(stopped.contains(words), "{words}: {stopped}");
+        }
+        cluster["routers"][0]["report"]["unready_code"] = json!("in_minority");
+        assert!(screen(&cluster).contains("web2 UNREACHABLE no"));
     }
 
     #[test]

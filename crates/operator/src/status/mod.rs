@@ -2,6 +2,8 @@
 
 mod backlog;
 pub(crate) mod capacity;
+pub(crate) mod findings;
+mod machines;
 pub(crate) mod members;
 mod overview;
 mod problem;
@@ -9,6 +11,7 @@ mod problems;
 pub(crate) mod readiness;
 mod regions;
 mod router_problems;
+mod server_state;
 mod shortage;
 mod slow;
 mod unwritten;
@@ -17,8 +20,7 @@ mod versions;
 use std::collections::BTreeSet;
 
 use admin_api::change::Change;
-use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server, Unused};
-use admin_api::overload::AtServer;
+use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server};
 pub(crate) use backlog::pending_deletes;
 use overview::hit_rate_at;
 pub(crate) use overview::{Cluster, hit_rate, way_to_coordinator, why_reads_miss};
@@ -26,7 +28,7 @@ pub(crate) use problem::Problem;
 pub(crate) use problems::{notes, problems};
 
 use crate::progress::{Bar, steps};
-use crate::text::{bytes, count, millis, paragraph, percent, several, table, time};
+use crate::text::{WIDTH, bytes, count, millis, paragraph, percent, several, table_within, time};
 
 /// Longer tables show only this many rows, first those that are not in order. `--json` has all.
 const SERVER_ROWS: usize = 8;
@@ -73,8 +75,19 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
             .filter(|router| !cluster.is_restarted(router)),
     );
     routers.sort_by_key(|router| &router.name);
-    let mut out = match &change.cluster {
-        Some(known) => {
+    let machines = machines::machines(cluster);
+    let mut out = match (&machines, &change.cluster) {
+        (Some(machines), known) => {
+            let name = known.as_ref().map(|known| format!("{}, ", known.name));
+            let role = machines.iter().find(|it| it.is_coordinator && machines.len() > 1);
+            let role = role.map(|it| format!(", coordinator on {}", it.name));
+            let (name, role) = (name.unwrap_or_default(), role.unwrap_or_default());
+            paragraph(
+                "Cluster   ",
+                &format!("{name}{}{role}", several(machines.len(), "machine")),
+            )
+        }
+        (None, Some(known)) => {
             let role = overview::coordinator(cluster).filter(|_| routers.len() > 1);
             let role = role
                 .map(|it| format!(", coordinator on {}", it.name))
@@ -82,7 +95,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
             let routers = several(routers.len(), "router");
             paragraph("Cluster   ", &format!("{}, {routers}{role}", known.name))
         }
-        None => paragraph("Cluster   ", "one router without a coordinator"),
+        (None, None) => paragraph("Cluster   ", "one router without a coordinator"),
     };
     out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));
     let rate = hit_rate(cluster).map_or_else(|| "no gets".to_owned(), percent);
@@ -108,16 +121,54 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     }
     out.extend(regions::summaries(cluster).map(|summary| paragraph("Region    ", &summary)));
     out.extend(backlog::summary(cluster).map(|summary| paragraph("Deletes   ", &summary)));
+    out.extend(
+        machines
+            .as_ref()
+            .and_then(|_| capacity::Held::of(cluster))
+            .map(|held| paragraph("Memory    ", &held.summary())),
+    );
     out += &running(&change);
+    out += &match &machines {
+        Some(machines) => {
+            stop_line(cluster)
+                + &limited(
+                    machines::room(machines),
+                    machines::HEADINGS,
+                    machines.iter().map(machines::row).collect(),
+                    server_rows,
+                )
+        }
+        None => servers_and_routers(cluster, &change, routers, server_rows),
+    };
+    out += "\n";
+    out.extend(notes.iter().map(|note| paragraph("Note: ", note)));
+    out + &list(problems) + &last_line(cluster, Verdict::of(cluster, problems))
+}
+
+fn stop_line(cluster: &Overview) -> String {
+    let verdict = match readiness::safe_to_stop(cluster) {
+        readiness::Readiness::Ready => "any one machine may stop now",
+        readiness::Readiness::NotYet(_) => "no machine may stop yet: `hearth wait --safe` waits for that",
+        readiness::Readiness::Never(_) => "a stop is not safe: `hearth wait --safe` says why",
+    };
+    paragraph("Stop      ", verdict)
+}
+
+fn servers_and_routers(
+    cluster: &Overview,
+    change: &Change,
+    routers: Vec<&Router>,
+    server_rows: usize,
+) -> String {
     let servers = cluster
         .pools
         .iter()
         .flat_map(|pool| pool.servers.iter().map(move |server| (pool, server)));
-    let rows = servers.map(|(pool, server)| server_row(cluster, &change, pool, server));
+    let rows = servers.map(|(pool, server)| server_row(cluster, change, pool, server));
     let headings = [
         "SERVER", "STATE", "ADDRESS", "POOL", "ZONE", ">ITEMS", ">USED", ">LIMIT", ">EVICTED", ">LATENCY",
     ];
-    out += &limited(headings, rows.collect(), server_rows);
+    let servers = limited(WIDTH, headings, rows.collect(), server_rows);
     let headings = [
         "ROUTER",
         "STATE",
@@ -127,14 +178,13 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
         ">HIT RATE",
         ">UPTIME",
     ];
-    out += &limited(
-        headings,
-        routers.into_iter().map(router_row).collect(),
-        ROUTER_ROWS,
-    );
-    out += "\n";
-    out.extend(notes.iter().map(|note| paragraph("Note: ", note)));
-    out + &list(problems) + &last_line(cluster, Verdict::of(cluster, problems))
+    servers
+        + &limited(
+            WIDTH,
+            headings,
+            routers.into_iter().map(router_row).collect(),
+            ROUTER_ROWS,
+        )
 }
 
 /// Problems with the same fix share a paragraph, as do the server and the router of a machine that is down.
@@ -203,35 +253,9 @@ fn running(change: &Change) -> String {
 }
 
 fn server_row(cluster: &Overview, change: &Change, pool: &Pool, server: &Server) -> [String; 10] {
-    let unused = cluster
-        .reports()
-        .find_map(|(_, report)| report.unused_servers.get(&server.name));
-    let is_filling = change
-        .copies
-        .get(&pool.name)
-        .is_some_and(|copies| copies.filling.contains(&server.name));
-    let state = match unused {
-        _ if server.error.as_deref().is_some_and(problems::is_at_limit) => "REFUSES",
-        _ if server.error.is_some() => "DOWN",
-        _ if server.leaves => "leaving",
-        Some(Unused::Drained) => "drained",
-        Some(Unused::Ejected) => "ejected",
-        Some(_) => "DOWN",
-        None if cluster
-            .recent()
-            .servers
-            .get(&server.name)
-            .is_some_and(AtServer::is_overloaded) =>
-        {
-            "OVERLOADED"
-        }
-        None if is_filling => "filling",
-        None if slow::usual_latency(pool, server).is_some() => "slow",
-        None => "up",
-    };
     [
         server.name.clone(),
-        state.to_owned(),
+        server_state::state(cluster, change, pool, server).to_owned(),
         if server.address == server.name {
             ""
         } else {
@@ -279,16 +303,21 @@ fn router_row(router: &Router) -> [String; 7] {
 }
 
 /// A table of at most `most` rows, whose second column is a state.
-fn limited<const N: usize>(headings: [&str; N], mut rows: Vec<[String; N]>, most: usize) -> String {
+fn limited<const N: usize>(
+    room: usize,
+    headings: [&str; N],
+    mut rows: Vec<[String; N]>,
+    most: usize,
+) -> String {
     if rows.len() <= most {
-        return format!("\n{}", table(headings, &rows));
+        return format!("\n{}", table_within(room, headings, &rows));
     }
     rows.sort_by_key(|row| row[1] == "up");
     let rest = rows.split_off(most - 1);
     let up = rest.iter().filter(|row| row[1] == "up").count();
     format!(
         "\n{}and {} more, {up} of them up. --json lists all.\n",
-        table(headings, &rows),
+        table_within(room, headings, &rows),
         rest.len()
     )
 }

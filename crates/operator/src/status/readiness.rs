@@ -162,19 +162,25 @@ fn is_kept_out(cluster: &Overview, server: &Server) -> bool {
     })
 }
 
+fn lacks_items(cluster: &Overview, pool: &Pool, server: &Server) -> bool {
+    let mut backlogs = cluster
+        .reports()
+        .flat_map(|(_, report)| &report.invalidations.servers);
+    server.restart_unnoticed
+        || copies(cluster, pool).any(|copies| copies.filling.contains(&server.name))
+        || backlogs.any(|it| it.server == server.name && (it.closed || it.pending > 0) && !it.stuck)
+}
+
+/// Whether the server answers, and no router knows of a replica that it lacks. Evictions do not count.
+pub(super) fn is_in_sync(cluster: &Overview, pool: &Pool, server: &Server) -> bool {
+    is_usable(cluster, server) && !lacks_items(cluster, pool, server)
+}
+
 /// The refill that runs or is due in `pool`.
 fn refill(cluster: &Overview, pool: &Pool) -> Option<String> {
-    let lacks_items = |server: &&Server| {
-        let mut backlogs = cluster
-            .reports()
-            .flat_map(|(_, report)| &report.invalidations.servers);
-        server.restart_unnoticed
-            || copies(cluster, pool).any(|copies| copies.filling.contains(&server.name))
-            || backlogs.any(|it| it.server == server.name && (it.closed || it.pending > 0) && !it.stuck)
-    };
     let (usable, others): (Vec<_>, Vec<_>) =
         pool.servers.iter().partition(|server| is_usable(cluster, server));
-    let filling = Vec::from_iter(usable.iter().copied().filter(lacks_items));
+    let filling = Vec::from_iter(usable.iter().copied().filter(|it| lacks_items(cluster, pool, it)));
     if !filling.is_empty() {
         let sources = match others.is_empty() {
             true => String::new(),

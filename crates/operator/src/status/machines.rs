@@ -1,0 +1,194 @@
+//! One row for each machine of a cluster of members, for `hearth status` and the dashboard.
+
+use admin_api::change::Change;
+use admin_api::checks::{Contact, Overview, Pool, Router, Server, Unready};
+use serde::Serialize;
+
+use super::members::{lacks_coordinator, own, share_machine};
+use super::overview::{Cluster as _, coordinator, hit_rate_at};
+use super::readiness::is_in_sync;
+use super::server_state;
+use crate::text::{WIDTH, count, millis, percent};
+
+pub(super) const HEADINGS: [&str; 10] = [
+    "MACHINE", "STATE", "ROLE", "SYNC", ">HITS", ">REQ/S", ">ITEMS", ">FULL", ">EVICTED", ">LATENCY",
+];
+
+/// A figure is `None` if the part of the machine that has it does not answer, or does not exist.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Machine {
+    pub name: String,
+    /// A word in capitals is a problem.
+    state: &'static str,
+    pub is_coordinator: bool,
+    /// Whether its server has all its replicas. `None` without a server, and while no coordinator checks that.
+    in_sync: Option<bool>,
+    /// The address of its server.
+    address: Option<String>,
+    /// These are of its own clients, in the last minute.
+    clients: Option<u64>,
+    hit_rate: Option<f64>,
+    gets_per_second: Option<f64>,
+    requests_per_second: Option<f64>,
+    uptime_seconds: Option<u64>,
+    /// These are of its server, with all replicas.
+    items: Option<u64>,
+    bytes: Option<u64>,
+    limit_bytes: Option<u64>,
+    evictions: Option<u64>,
+    latency_seconds: Option<f64>,
+}
+
+/// The machines by name. `None` unless a member was asked. A machine stays for as long as its server is in the pool.
+pub(super) fn machines(cluster: &Overview) -> Option<Vec<Machine>> {
+    own(cluster)?;
+    let change = cluster.change();
+    let mut routers = Vec::from_iter(cluster.routers.iter().filter(|it| !cluster.is_restarted(it)));
+    let mut machines = Vec::new();
+    for pool in &cluster.pools {
+        for server in &pool.servers {
+            let runs_it = |router: &&Router| match router.report.as_ref().and_then(|it| it.member.as_ref()) {
+                Some(member) => member
+                    .server
+                    .as_ref()
+                    .is_some_and(|own| own.address == server.address),
+                None => share_machine(router, server),
+            };
+            let router = routers
+                .iter()
+                .position(runs_it)
+                .map(|place| routers.remove(place));
+            machines.push(machine(cluster, &change, router, Some((pool, server))));
+        }
+    }
+    machines.extend(
+        routers
+            .into_iter()
+            .map(|router| machine(cluster, &change, Some(router), None)),
+    );
+    machines.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
+    Some(machines)
+}
+
+fn machine(
+    cluster: &Overview,
+    change: &Change,
+    router: Option<&Router>,
+    placed: Option<(&Pool, &Server)>,
+) -> Machine {
+    let (report, server) = (
+        router.and_then(|it| it.report.as_ref()),
+        placed.map(|(_, server)| server),
+    );
+    let name = report
+        .and_then(|it| it.member.as_ref())
+        .map(|member| member.name.as_str());
+    let name = name
+        .or(server.map(|it| &*it.name))
+        .or(router.map(|it| without_port(&it.name)));
+    let name = name.unwrap_or_default();
+    let in_sync = placed.map(|(pool, server)| is_in_sync(cluster, pool, server));
+    Machine {
+        name: name.to_owned(),
+        state: state(cluster, change, router, placed),
+        is_coordinator: coordinator(cluster)
+            .is_some_and(|it| without_port(&it.name).eq_ignore_ascii_case(name)),
+        in_sync: in_sync.filter(|in_sync| !in_sync || !lacks_coordinator(cluster)),
+        address: server.map(|it| it.address.clone()),
+        clients: report.map(|it| it.clients),
+        hit_rate: hit_rate_at(report.into_iter()),
+        gets_per_second: report.map(|it| it.hits_per_second + it.misses_per_second),
+        requests_per_second: report.map(|it| it.requests_per_second),
+        uptime_seconds: report.map(|it| it.uptime_seconds),
+        items: server.and_then(|it| it.items),
+        bytes: server.and_then(|it| it.bytes),
+        limit_bytes: server.and_then(|it| it.limit_bytes),
+        evictions: server.and_then(|it| it.evictions),
+        latency_seconds: server.and_then(|it| it.latency_seconds),
+    }
+}
+
+fn without_port(router: &str) -> &str {
+    router.rsplit_once(':').map_or(router, |(name, _)| name)
+}
+
+fn state(
+    cluster: &Overview,
+    change: &Change,
+    router: Option<&Router>,
+    placed: Option<(&Pool, &Server)>,
+) -> &'static str {
+    let report = router.and_then(|it| it.report.as_ref());
+    let server_answers = placed.is_some_and(|(_, server)| server.error.is_none());
+    // A member that is cut off cannot tell a dead machine from a healthy one.
+    let mut reports = cluster.reports();
+    let is_isolated = reports
+        .next()
+        .is_some_and(|(_, own)| own.unready_code == Some(Unready::InMinority));
+    let Some(report) = report else {
+        return match router.map(|it| it.contact) {
+            Some(Contact::Private) => "unknown",
+            _ if server_answers || is_isolated => "UNREACHABLE",
+            _ => "DOWN",
+        };
+    };
+    let Some((pool, server)) = placed.filter(|_| report.unready.is_none()) else {
+        return if report.unready.is_some() { "UNREADY" } else { "up" };
+    };
+    let resize = change.pools.get(&pool.name);
+    match server_state::state(cluster, change, pool, server) {
+        "DOWN" => "UNREACHABLE",
+        "up" | "filling" if resize.is_some_and(|it| it.old.iter().all(|old| old.name != server.name)) => {
+            "joining"
+        }
+        state => state,
+    }
+}
+
+/// The width of the table. Long names make it wider than a screen, because people copy them.
+pub(super) fn room(machines: &[Machine]) -> usize {
+    let widths = machines.iter().map(row).fold(
+        HEADINGS.map(|it| it.trim_start_matches('>').len()),
+        |widths, row| std::array::from_fn(|column| widths[column].max(row[column].chars().count())),
+    );
+    WIDTH.max(widths.iter().sum::<usize>() + HEADINGS.len() - 1)
+}
+
+/// "12.3 M" from a million on, so that a row fits on the screen.
+#[expect(clippy::cast_precision_loss, reason = "three digits")]
+fn short(number: u64) -> String {
+    match number {
+        ..1_000_000 => count(number),
+        1_000_000..1_000_000_000 => format!("{:.1} M", number as f64 / 1e6),
+        _ => format!("{:.1} G", number as f64 / 1e9),
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_precision_loss,
+    reason = "a rate and a share"
+)]
+pub(super) fn row(machine: &Machine) -> [String; 10] {
+    let in_sync = match machine.in_sync {
+        Some(true) => "yes",
+        Some(false) => "no",
+        None if machine.address.is_some() => "?",
+        None => "",
+    };
+    let full = machine.bytes.zip(machine.limit_bytes);
+    let full = full.map(|(used, limit)| format!("{:.0} %", 100.0 * used as f64 / limit.max(1) as f64));
+    [
+        Some(machine.name.clone()),
+        Some(machine.state.to_owned()),
+        machine.is_coordinator.then(|| "coordinator".to_owned()),
+        Some(in_sync.to_owned()),
+        machine.hit_rate.map(percent),
+        machine.requests_per_second.map(|rate| short(rate.round() as u64)),
+        machine.items.map(short),
+        full,
+        machine.evictions.map(short),
+        machine.latency_seconds.map(millis),
+    ]
+    .map(Option::unwrap_or_default)
+}
