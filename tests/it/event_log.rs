@@ -9,7 +9,7 @@ use tests::{
     cluster::server_list,
     eventually,
     process::{DEFAULT_TIMEOUTS, Process, Program},
-    settle,
+    scrape, settle,
 };
 
 use crate::operator::hearth;
@@ -149,4 +149,57 @@ fn a_resize_is_logged_with_its_servers() {
         &ended["left"],
     ];
     assert_eq!(named, [&*new, &old, &new, &old], "{}", router.stderr());
+}
+
+#[test]
+#[ignore = "waits for the router's rounds"]
+fn a_flush_is_an_event_only_at_the_servers_that_accept_it() {
+    let refusing = || Process::start(Program::CacheNode, &["-t", "1", "-F"]);
+    for (servers, expected) in [
+        ([refusing(), refusing()], None),
+        ([node(), refusing()], Some("A client emptied n0 (flush_all)")),
+        ([node(), node()], Some("A client emptied all servers (flush_all)")),
+    ] {
+        let list = server_list(&servers);
+        let args = [
+            "--log-format",
+            "json",
+            "--flush-all-policy",
+            "broadcast",
+            "--sharded",
+            &list,
+        ];
+        let router = Process::start(Program::Router, &args);
+        settle(&router);
+        // Each round reports the servers' items, so a new count shows that a round has ended.
+        let mut items = 0.0;
+        let mut await_round = |prefix: &str| {
+            let mut direct = Client::connect(servers[1].addr());
+            (0..100).for_each(|key| direct.set(&format!("{prefix}{key}"), "x"));
+            let counted = || scrape::sum(&scrape::metrics(router.admin()), "router_server_items", &[]);
+            items = eventually(PATIENCE, "a round", || {
+                Client::connect(router.addr()).get("absent");
+                Some(counted())
+                    .filter(|now| *now >= items + 50.0)
+                    .ok_or(String::new())
+            });
+        };
+        await_round("before");
+        Client::connect(router.addr()).ask("flush_all");
+        let messages = || {
+            Vec::from_iter(
+                events(&router, "flush")
+                    .iter()
+                    .map(|line| line["message"].to_string()),
+            )
+        };
+        match expected {
+            Some(_) => drop(work_until(&router, "flush")),
+            None => ["after", "later"].into_iter().for_each(await_round),
+        }
+        assert_eq!(
+            messages(),
+            Vec::from_iter(expected.map(|text| format!("{text:?}")))
+        );
+    }
 }

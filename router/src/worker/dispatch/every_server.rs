@@ -34,11 +34,11 @@ const SLOW_COMMAND_MAX: Duration = Duration::from_secs(10);
 /// How the servers' replies are merged into one.
 pub(super) enum Merge {
     /// For `flush_all`: return the worst reply of the servers, and increment the flush count to invalidate
-    /// the values cached in the router.
-    Flush(Arc<AtomicU64>),
+    /// the values cached in the router. The function is called unless the flush is refused.
+    Flush(Arc<AtomicU64>, Box<dyn Fn()>),
     /// For `flush_all`: flush all servers a second time, then return the worst reply. During the first round,
     /// an item may have been copied to a server that was already flushed.
-    FlushTwice(Arc<AtomicU64>),
+    FlushTwice(Arc<AtomicU64>, Box<dyn Fn()>),
     /// Return the worst of the servers' replies to an admin command.
     Order,
     /// Merge the servers' statistics into one list.
@@ -234,7 +234,7 @@ impl Route for EveryServer {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let mut replies = join_all(cx.ask_all(&self.servers, &request)).await;
-            if matches!(self.merge, Merge::FlushTwice(_)) {
+            if matches!(self.merge, Merge::FlushTwice(..)) {
                 let answering = self
                     .servers
                     .iter()
@@ -245,8 +245,12 @@ impl Route for EveryServer {
             }
             match &self.merge {
                 Merge::Lists => return merged_stats::merged(replies, |_| None),
-                Merge::Flush(flushes) | Merge::FlushTwice(flushes) => {
+                Merge::Flush(flushes, note) | Merge::FlushTwice(flushes, note) => {
                     flushes.fetch_add(1, Ordering::AcqRel);
+                    let mut answers = replies.iter().filter(|reply| !reply.failed()).peekable();
+                    if answers.peek().is_some() && answers.all(|reply| reply.kind() == Kind::Ok) {
+                        note();
+                    }
                 }
                 Merge::Order => {}
             }
@@ -255,7 +259,7 @@ impl Route for EveryServer {
     }
 
     fn keeps_order_of_reads(&self) -> bool {
-        matches!(self.merge, Merge::Flush(_) | Merge::FlushTwice(_))
+        matches!(self.merge, Merge::Flush(..) | Merge::FlushTwice(..))
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

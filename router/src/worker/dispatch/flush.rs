@@ -84,7 +84,7 @@ impl Core {
         if !self.settings.own_keys.are_all() {
             return self.flush_own_keys(id, request, due, to);
         }
-        self.sessions.tally.follower.flush(flush.delay, self.now);
+        let note = self.sessions.tally.follower.flush(flush.delay, self.now);
         let state = Some((self.config.epoch, self.shared.invalidations.enqueued()));
         let order = due.map(|due_unix| FlushOrder { due_unix, state });
         self.shared.delayed_flush.replace(order);
@@ -98,8 +98,8 @@ impl Core {
         }
         let flushes = Arc::clone(&self.calls.worker.flushes);
         let merge = match due.is_none() && !self.config.replicated.is_empty() {
-            true => Merge::FlushTwice(flushes),
-            false => Merge::Flush(flushes),
+            true => Merge::FlushTwice(flushes, note),
+            false => Merge::Flush(flushes, note),
         };
         self.ask_all(id, request, merge, to);
     }

@@ -298,11 +298,13 @@ impl Follower {
         }
     }
 
-    /// Notes a client's `flush_all`.
-    pub(crate) fn flush(&mut self, delay: Option<Exptime>, now: Micros) {
+    /// Returns a function that notes a client's `flush_all`, once the servers have accepted it.
+    pub(crate) fn flush(&mut self, delay: Option<Exptime>, now: Micros) -> Box<dyn Fn()> {
         let (now, delay) = (self.tick(now), delay.filter(|delay| delay.0 > 0));
-        if let Some(log) = self.log() {
-            log.flush(delay.map_or(now, |delay| expiry(delay, now)));
-        }
+        let (registry, due) = (
+            Arc::clone(&self.registry),
+            delay.map_or(now, |delay| expiry(delay, now)),
+        );
+        Box::new(move || registry.misses.get().into_iter().for_each(|log| log.flush(due)))
     }
 }
