@@ -13,7 +13,7 @@ use admin_api::member::{Member, Server, Stage};
 use cache_node::embedded::internal as node;
 use router::OwnZone;
 use router::embedded::internal::{
-    self as proxy, Ending, Identity, OpenServer, Ports, SavedItems, Security, Wishes,
+    self as proxy, Ending, Identity, OpenServer, OwnServer, Ports, SavedItems, Security, Wishes,
 };
 use service::admin::Token;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -33,6 +33,25 @@ type Running = Arc<Mutex<Option<node::Started>>>;
 
 fn lock(server: &Running) -> MutexGuard<'_, Option<node::Started>> {
     server.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Shows the server's reports on the router's admin port.
+struct Reports(Running);
+
+impl Reports {
+    fn of_server(&self) -> Option<node::Reports> {
+        lock(&self.0).as_ref().map(node::Started::reports)
+    }
+}
+
+impl OwnServer for Reports {
+    fn metrics(&self) -> Option<String> {
+        self.of_server().map(|reports| reports.metrics().text())
+    }
+
+    fn contents(&self) -> Option<String> {
+        self.of_server().map(|reports| reports.contents().to_string())
+    }
 }
 
 pub(crate) fn main(options: &Options) -> ExitCode {
@@ -164,6 +183,7 @@ impl<'o> Prepared<'o> {
             .server
             .take()
             .map(|line| self.opener(line, Arc::clone(&server)));
+        self.identity.own_server = Some(Arc::new(Reports(Arc::clone(&server))));
         let opened = self.identity.open(open).map_err(Refused);
         let server_field = self
             .identity

@@ -211,7 +211,7 @@ pub mod internal {
     pub use control::internal::role::Security;
 
     use crate::args::{CommandLine, Host, Options, hints};
-    pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
+    pub use crate::member::{Ending, Identity, OpenServer, OwnServer, SavedItems, Wishes};
     use crate::net::service_manager;
     pub use crate::net::service_manager::is_supervised;
     use crate::startup;

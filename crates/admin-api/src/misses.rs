@@ -85,6 +85,8 @@ pub struct Price {
     pub kind: EventKind,
     /// The misses that would have been hits without the event.
     pub hits_lost: u64,
+    /// The requests of clients that no server has answered during an outage. A router's restart forgets them.
+    pub failed_requests: u64,
     /// How long the event has lowered the hit rate. `None` while it still does, or until reads have shown its end.
     pub normal_after_seconds: Option<u64>,
     /// For example "about 12,400 hits lost, back to normal after 3 minutes".

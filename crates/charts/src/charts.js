@@ -12,6 +12,7 @@
               `off: true` starts switched off. Lines with the same `key` are switched together. The default is the name
      marks    [{ at, text, tone }]: vertical lines that explain the chart
      spans    [{ from, to, text }]: shaded times, such as a change of servers
+     partial  one flag for each time. Flagged values are incomplete: they are drawn faintly, and not joined to the others
      from, to ends of the time axis. The default is the first and the last time
      low, high  fixed ends of the value axis
      stacked  true: the series are parts of a whole, and are drawn as areas on top of one another
@@ -286,20 +287,23 @@ const chart = (() => {
         times.forEach((at, j) => {
           const value = line.values[j];
           if (value === null || value === undefined || !inside(at)) { open = null; return; }
-          if (!open) runs.push(open = []);
+          const isPartial = Boolean(spec.partial?.[j]);
+          if (open?.isPartial !== isPartial) runs.push(open = Object.assign([], { isPartial }));
           open.push(`${x(at).toFixed(1)} ${y(value).toFixed(1)}`);
           if (line.base) (open.base ??= []).unshift(`${x(at).toFixed(1)} ${y(line.base[j]).toFixed(1)}`);
         });
         const tone = lineClass(line, i), floor = height - below;
         if (line.base) {
-          for (const run of runs) part(svg, "path", { class: `layer ${tone}${run.length === 1 ? " single" : ""}`, d: `M${run.join("L")}L${run.base.join("L")}Z` });
+          for (const run of runs) part(svg, "path", { class: `layer ${tone}${run.length === 1 ? " single" : ""}${run.isPartial ? " partial" : ""}`, d: `M${run.join("L")}L${run.base.join("L")}Z` });
           continue;
         }
-        if (lines.length === 1 || line.filled) for (const run of runs) {
+        const whole = runs.filter((run) => !run.isPartial), pathOf = (some) => some.map((run) => `M${run.join("L")}${run.length === 1 ? "h0" : ""}`).join("");
+        if (whole.length < runs.length) part(svg, "path", { class: `line ${tone} partial`, d: pathOf(runs.filter((run) => run.isPartial)) });
+        if (lines.length === 1 || line.filled) for (const run of whole) {
           const [first, last] = [run[0], run[run.length - 1]].map((point) => point.split(" ")[0]);
           part(svg, "path", { class: `area ${tone}`, d: `M${first} ${floor}L${run.join("L")}L${last} ${floor}Z` });
         }
-        part(svg, "path", { class: `line ${tone}`, d: runs.map((run) => `M${run.join("L")}${run.length === 1 ? "h0" : ""}`).join("") });
+        part(svg, "path", { class: `line ${tone}`, d: pathOf(whole) });
       }
       for (const [mark, text, row] of placed) {
         const line = part(svg, "line", { class: `mark ${mark.tone || ""}`, x1: x(mark.at), x2: x(mark.at), y1: above - 4 - 13 * row, y2: height - below });
@@ -326,7 +330,7 @@ const chart = (() => {
       row("th", ["Time", ...lines.map(([line]) => line.name), "Events"]);
       for (const i of inside) {
         if (i % every && ![i - 1, i, i + 1].some((near) => marked.has(near))) continue;
-        row("td", [timeText(spec, times[i], true), ...lines.map(([line]) => amount(line.values[i], spec.unit)), (marked.get(i) || []).join("; ")]);
+        row("td", [timeText(spec, times[i], true), ...lines.map(([line]) => amount(line.values[i], spec.unit)), [...(marked.get(i) || []), ...(spec.partial?.[i] ? ["incomplete"] : [])].join("; ")]);
       }
       table.replaceChildren(made);
     };

@@ -2,7 +2,8 @@
 
    dashboard(nameOf, ready, path, eventsPath) draws the charts, and again every five seconds.
      nameOf(subject)  name of a line. `subject` has a `kind` ("all", "pool" or "server") and a `name`
-     ready(current, hour)  is called with the newest figures, a function of kind and name, and with all figures of the hour
+     ready(current, hour, view, common)  is called with the newest figures, a function of kind and name, with all figures of
+       the hour, and with those that are shown and the settings that their charts share
      path  where the figures come from. The default is "history"
      eventsPath  where the events with their prices come from, if they have any
    follow(program, update) calls `update` every two seconds, shows the age of its data, and warns while `program` is unreachable
@@ -173,12 +174,27 @@ const hitRateOf = (one, step, [first, last], reach = 0, least = READS_MIN) => {
 const hitRates = (one, step) => one.hit_rate.map((rate, i) => (rate === null ? null : hitRateOf(one, step, [i, i], Math.floor(300 / step)).rate));
 const totalOf = (view) => view.series.find((one) => one.kind === "all");
 
+/* "1 machine", "2 routers". A longer step has the mean of its parts. */
+const partsOf = (view, count) => `${Math.ceil(count)} ${view.machines ? "machine" : "router"}${count > 1 ? "s" : ""}`;
+/* The times in which the clients of some routers are missing. Each reaches to the whole steps beside it. */
+const gapsOf = (view, times) => {
+  const gaps = [];
+  (view.missing_routers ?? []).forEach((missing, i, all) => {
+    if (!missing) return;
+    if (!all[i - 1]) gaps.push({ from: times[i] - view.step_seconds * .9, most: 0 });
+    const gap = gaps[gaps.length - 1], most = Math.max(gap.most, missing);
+    Object.assign(gap, { to: times[i] + view.step_seconds * .9, most, text: `Incomplete: without ${partsOf(view, most)}` });
+  });
+  return gaps;
+};
+
 /* The hit rate that the page calls the current one, and its time in words. On a quiet site, it covers up to ten minutes. */
 const newestHitRate = (one, view) => {
   const last = one?.hit_rate.findLastIndex((rate) => rate !== null) ?? -1;
   if (last < view.steps - 3) return { rate: null };
   const { rate, first } = hitRateOf(one, view.step_seconds, [last, last], 60);
-  return { rate, last, time: `in the last ${moment((last - first + 1) * view.step_seconds)}` };
+  const missing = view.missing_routers?.[last];
+  return { rate, last, time: `in the last ${moment((last - first + 1) * view.step_seconds)}${missing ? `, without ${partsOf(view, missing)}` : ""}` };
 };
 
 let fall = null;
@@ -187,7 +203,7 @@ const fallOfHitRate = () => fall;
    lower, and twice as many misses. That must also hold for a longer time than that of the current hit rate. */
 const findFall = (hour, day) => {
   const all = totalOf(hour), { rate, last, time } = newestHitRate(all, hour);
-  if (rate === null) return null;
+  if (rate === null || hour.missing_routers?.[last]) return null;
   const now = hitRateOf(all, hour.step_seconds, [last - 1, last], 60, 4 * READS_MIN);
   const sorted = (view, end) => (totalOf(view) ? hitRates(totalOf(view), view.step_seconds) : []).slice(0, end).filter((rate) => rate !== null).sort((a, b) => a - b);
   const [ofDay, ofHour] = [sorted(day, -1), sorted(hour, now.first)];
@@ -263,7 +279,9 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     const [from, to] = shown.isSpan ? [shown.from, shown.to]
       : [Math.max(first, Math.min(times[known] - 2 * step, first + (steps - 20) * step)), Math.max(times[steps - 1], ...marks.map((mark) => mark.at))];
     const choose = (start, end) => { location.hash = `from=${Math.floor(start)}&to=${Math.ceil(end)}`; };
-    const common = { times, clock: true, group: "dashboard", marks, from, to, choose, empty: shown.isSpan ? "No figures for this time" : undefined };
+    const spans = gapsOf(view, times).filter((gap) => gap.to > from && gap.from < to), partial = view.missing_routers?.map(Boolean);
+    put("gaps", spans.length ? `Shaded times lack the clients of a ${view.machines ? "machine" : "router"}. Their dotted lines show only the rest.` : "");
+    const common = { times, spans, partial, clock: true, group: "dashboard", marks, from, to, choose, empty: shown.isSpan ? "No figures for this time" : undefined };
     const line = (one, i, values, more) => ({ name: nameOf(one), key: `${one.kind} ${one.name}`, values, tone: one.kind === "all" ? "good" : TONES[(i - 1) % 7], dashed: i > 7, filled: one.kind === "all", ...more });
     for (const [id, [title, unit, field]] of Object.entries(MEASURES)) {
       const series = lines.map((one, i) => (id === "hits" ? line(one, i, hitRates(one, step)) : line(one, i, one[field], { filled: false })));
@@ -282,6 +300,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
       return [clockTime(event.at, shown.withDate), what];
     });
     byId("events").replaceChildren(rows.length ? folded("events", rows, (some) => tableOf(null, some), 10) : make("p", `Nothing happened in ${shown.isSpan ? "this time" : shown.name}.`, "dim"));
+    return common;
   };
 
   /* The newest figures of a series, of the last half minute. */
@@ -309,7 +328,12 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     put("latency-note", `p99: ${amount(all("p99_seconds"), "seconds")}`);
   };
 
-  const load = async (which) => (await ask(`${path}?range=${which}`)).json();
+  const load = async (which) => {
+    const view = await (await ask(`${path}?range=${which}`)).json();
+    /* The total of members counts each item once. */
+    if (view.machines && totalOf(view)) totalOf(view).memory_bytes = view.machines.memory_bytes;
+    return view;
+  };
   let latest = 0;
   const refresh = async () => {
     clearTimeout(timer);
@@ -329,8 +353,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
       put("span-name", shown.name);
       put("zone", `Times are in ${zoneAt(now)}, the zone of this browser.`);
       headings(span && totalOf(view) ? meansOf(totalOf(view), view, shown.steps) : current("all"), Boolean(span), span ? "in this time" : newestHitRate(totalOf(hour), hour).time);
-      draw(view, events, shown);
-      ready(current, hour);
+      ready(current, hour, view, draw(view, events, shown));
       document.body.dataset.drawn = wanted;
     } catch (error) {
       /* The page says elsewhere that the program is unreachable. */

@@ -42,7 +42,9 @@ struct Facts {
     times_down: u64,
     /// If it was just marked down, how long ago its silence began.
     silent_for: Duration,
-    failed_requests: u64,
+    /// The requests that this server has not answered, and those of clients that no server has answered.
+    errors: u64,
+    failures: u64,
     timeouts: u64,
     pending: u64,
     /// Whether deletes are pending, or the server must be emptied.
@@ -92,8 +94,10 @@ impl Span {
         (facts.enqueued.saturating_sub(self.before.enqueued)).max(self.most_pending)
     }
 
-    const fn failed_requests(&self, facts: Facts) -> u64 {
-        facts.failed_requests.saturating_sub(self.before.failed_requests)
+    /// A request that another replica has answered did not fail for its client.
+    fn failed_requests(&self, facts: Facts) -> u64 {
+        let errors = facts.errors.saturating_sub(self.before.errors);
+        errors.min(facts.failures.saturating_sub(self.before.failures))
     }
 }
 
@@ -111,7 +115,8 @@ impl Facts {
         state: ServerState::New,
         times_down: 0,
         silent_for: Duration::ZERO,
-        failed_requests: 0,
+        errors: 0,
+        failures: 0,
         timeouts: 0,
         pending: 0,
         has_backlog: false,
@@ -194,11 +199,15 @@ impl Drop for Stories {
         for (server, story) in self.1.values() {
             let Some(span) = story.down else { continue };
             let (_, last) = story.seen[0];
-            let failed_requests = failed_requests(&self.0, server).max(last.failed_requests);
+            let (errors, failures) = (
+                errors(&self.0, server).max(last.errors),
+                failures(&self.0).max(last.failures),
+            );
             let line = EventLine {
                 seconds: Some(span.length(clock::now()).as_secs()),
                 failed_requests: Some(span.failed_requests(Facts {
-                    failed_requests,
+                    errors,
+                    failures,
                     ..last
                 })),
                 pending_deletes: Some(last.pending),
@@ -217,7 +226,11 @@ fn has_replied(shared: &Shared, server: &str) -> bool {
     counted.iter().any(|one| one.counters.replied() > 0)
 }
 
-fn failed_requests(shared: &Shared, server: &Server) -> u64 {
+fn failures(shared: &Shared) -> u64 {
+    shared.registry.sum(|worker| worker.failures.total())
+}
+
+fn errors(shared: &Shared, server: &Server) -> u64 {
     let counted = shared.registry.connections_to(&server.name);
     counted.iter().map(|one| one.counters.errors.total()).sum()
 }
@@ -235,7 +248,8 @@ fn facts(shared: &Shared, server: &Server, pending: Option<&PendingStatus>, last
         },
         silent_for: Duration::from_micros(silent_since.map_or(0, |at| clock::micros().saturating_sub(at))),
         times_down: sum(|counters| counters.tkos.get()),
-        failed_requests: failed_requests(shared, server),
+        errors: errors(shared, server),
+        failures: failures(shared),
         timeouts: sum(|counters| counters.errors.get(UpstreamError::Timeout)),
         pending: pending.map_or(0, |pending| pending.depth),
         has_backlog: pending.is_some_and(|pending| pending.depth > 0 || pending.everything),

@@ -4,6 +4,8 @@ mod body;
 mod change;
 mod changes;
 mod checks;
+mod cluster_history;
+mod contents;
 mod coordinator;
 mod delete;
 mod delete_key;
@@ -52,7 +54,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use servers::clock;
 use servers::tls::ReloadMode;
-use service::exposition::Exposition;
 
 use crate::control::{Control, ListsInForce};
 use crate::counters::ServerCounters;
@@ -111,10 +112,15 @@ impl Admin {
 /// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
     let recorder = Recorder::start(&admin.shared);
+    let record = cluster_history::Record::start(&admin, &recorder);
     let latencies = latency::Latencies::start(&admin.shared);
     Router::new()
         .route("/", get(page::page))
         .route("/history", get(page::routers::own_history))
+        .route("/history/step", get(cluster_history::last_step))
+        .route("/history/recorded", get(cluster_history::recorded))
+        .route("/contents", get(contents::of_machine))
+        .route("/cluster/contents", get(contents::of_cluster))
         .route("/traffic", get(page::routers::own))
         .route("/cluster", get(page::routers::cluster))
         .route("/cluster/history", get(page::routers::history))
@@ -168,14 +174,19 @@ pub(crate) fn router(admin: Admin) -> Router {
             )
         })
         .layer(Extension(recorder))
+        .layer(Extension(record))
         .layer(Extension(latencies))
         .with_state(admin)
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 42] = [
+const PATHS: [&str; 46] = [
     "/",
     "/history",
+    "/history/step",
+    "/history/recorded",
+    "/contents",
+    "/cluster/contents",
     "/traffic",
     "/cluster",
     "/cluster/history",
@@ -225,13 +236,16 @@ async fn readyz(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn page(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Exposition {
+/// A member's page also has the metrics of its server.
+async fn page(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
+    let of_server = contents::ask_server(&admin, |server| server.metrics()).await;
     let mut page = metrics::page(&admin.shared);
     metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
     recorder.write_reports(&mut page);
     let explained = recorder.explained();
     metrics::misses(&mut page, &admin.shared, explained.pools(), &explained.events);
-    page
+    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    (kind, page.text() + &of_server.unwrap_or_default()).into_response()
 }
 
 fn answer(status: StatusCode, body: &impl Serialize) -> Response {

@@ -78,6 +78,16 @@ pub(crate) enum Unanswered {
     OtherProcess(SocketAddr),
 }
 
+impl Unanswered {
+    /// Whether the router is of a release that lacks the path.
+    pub(crate) const fn is_unknown_path(&self) -> bool {
+        matches!(
+            self,
+            Self::Silent(client::RequestError::Status { status: 404, .. })
+        )
+    }
+}
+
 impl Other {
     /// Returns the router's answer to `GET path`.
     async fn ask(&self, place: usize, path: &str) -> Result<Value, Unanswered> {

@@ -49,6 +49,14 @@ pub enum SavedItems {
 /// Starts the member's server.
 pub type OpenServer = Box<dyn FnOnce(SavedItems) -> Result<(), String> + Send>;
 
+/// What a member's admin port shows of its server. The answers are `None` while that does not run.
+pub trait OwnServer: Send + Sync {
+    /// The text of its `/metrics`.
+    fn metrics(&self) -> Option<String>;
+    /// The JSON of its `/contents`.
+    fn contents(&self) -> Option<String>;
+}
+
 /// Why a member stops without being asked to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
@@ -73,6 +81,7 @@ pub struct Identity {
     is_dissolved: bool,
     pub(crate) presence: watch::Sender<Presence>,
     pub(super) open_server: Option<OpenServer>,
+    pub own_server: Option<Arc<dyn OwnServer>>,
     pub(crate) ending: Arc<OnceLock<Ending>>,
 }
 
@@ -137,6 +146,7 @@ impl Identity {
             saved: former.unwrap_or_else(|| Saved::new(admin)),
             presence: watch::Sender::default(),
             open_server: None,
+            own_server: None,
             ending: Arc::default(),
             wishes,
             surveyor,

@@ -12,7 +12,7 @@ use coordination::records::internal::FeatureLevel;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::identity::{Identity, POOL, addresses_of};
+use super::identity::{Identity, OwnServer, POOL, addresses_of};
 use super::neighbours::Surveyor;
 use super::pauses::Pauses;
 use crate::control::Control;
@@ -24,6 +24,7 @@ pub(crate) struct Membership {
     pub(super) control: Control,
     pub(super) presence: watch::Sender<Presence>,
     pub(super) surveyor: Surveyor,
+    pub(crate) own_server: Option<Arc<dyn OwnServer>>,
     written_join: Vec<String>,
     /// The addresses that `--join` had at the last lookup.
     pub(super) join: Mutex<Vec<Entry>>,
@@ -44,6 +45,7 @@ impl Membership {
             control,
             presence: identity.presence.clone(),
             surveyor: identity.surveyor.clone(),
+            own_server: identity.own_server.clone(),
             written_join: identity.wishes.join.clone(),
             join: Mutex::new(identity.join.clone()),
             pauses: Pauses::new(),

@@ -20,4 +20,11 @@ pub(super) fn cluster(page: &mut Exposition, shared: &Shared) {
         gauge "router_ring_epoch" by "pool" = rings.iter().map(|(pool, ring)| (pool.as_str(), ring.epoch)),
             "Number of the server list that this router uses for a pool. All routers should have the same number";
     }
+    if let Some(role) = &shared.role {
+        let has_role = role.coordinator().is_some() && role.coordinating_router().is_none();
+        metrics! { page;
+            gauge "router_coordinator" = u8::from(has_role),
+                "1 at the router or member that is the coordinator. Only if the coordinator is one of the routers";
+        }
+    }
 }

@@ -9,6 +9,7 @@ mod database;
 mod gossip;
 mod invalidations;
 mod latency;
+mod local_reads;
 mod mcrouter;
 mod misses;
 mod pools;
@@ -78,6 +79,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     servers::servers(&mut page, shared, &servers);
     invalidations::invalidations(&mut page, shared);
     copies::copies(&mut page, shared, &with_zones);
+    local_reads::local_reads(&mut page, shared);
     regions::regions(&mut page, shared);
     cluster::cluster(&mut page, shared);
     database::database(&mut page, shared);

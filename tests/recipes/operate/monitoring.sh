@@ -1,10 +1,14 @@
 # shellcheck shell=bash
-run router_requests_total
-says router_requests_total
-for path in '' history?range={hour,day,week} cluster/misses metrics healthz readyz; do
+hearth serve --name web1 --state "$PWD/member" --persist off &
+eventually curl -fsS -o /dev/null http://127.0.0.1:9311/readyz
+run readyz
+says ready
+run 'hearth cache-node'
+for path in '' cluster/history?range={hour,day,week} cluster/misses metrics healthz readyz; do
   curl -fsS -o /dev/null "http://127.0.0.1:9311/$path"
 done
-prints '<html' curl -fsS http://127.0.0.1:9111/
+eventually prints '<html' curl -fsS http://127.0.0.1:9111/
+eventually prints '<html' curl -fsS http://127.0.0.1:9312/
 
 needs nginx
 cat >nginx.conf <<CONF

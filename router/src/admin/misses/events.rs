@@ -25,6 +25,8 @@ pub(in crate::admin) struct Snapshot {
     pub(in crate::admin) is_changing: bool,
     /// The reasons why a change of servers is delayed.
     pub(in crate::admin) delays: BTreeSet<String>,
+    /// The name of the router or machine that is the coordinator.
+    pub(in crate::admin) coordinator: Option<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
@@ -102,6 +104,12 @@ pub(in crate::admin) fn listed(names: &[&str]) -> String {
 pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event> {
     let mut events = Events::default();
     let has_new_servers = servers_changed(before, now, &mut events);
+    if let (Some(former), Some(new)) = (&before.coordinator, &now.coordinator)
+        && former != new
+    {
+        let text = format!("{new} took over as coordinator from {former}");
+        events.add(Tone::Plain, text, Cause::None);
+    }
     if now.config != before.config {
         events.add(Tone::Plain, "New configuration", Cause::Routes);
     }
@@ -286,6 +294,21 @@ mod tests {
         check(&before, &up, &["a was down for a moment"]);
         check(&down, &ejected, &["a was ejected from the ring"]);
         check(&ejected, &up, &["a is up again", "a is back in the ring"]);
+    }
+
+    #[test]
+    fn a_takeover_names_both_machines() {
+        let led_by = |name: Option<&str>| Snapshot {
+            coordinator: name.map(str::to_owned),
+            ..snapshot(&["a=1"])
+        };
+        check(&led_by(None), &led_by(Some("a")), &[]);
+        check(&led_by(Some("a")), &led_by(Some("a")), &[]);
+        check(
+            &led_by(Some("a")),
+            &led_by(Some("b")),
+            &["b took over as coordinator from a"],
+        );
     }
 
     #[test]

@@ -147,8 +147,10 @@ pub(super) struct Losses {
     outages: HashMap<Address, Outage>,
     /// When each server last lost its items.
     emptied: HashMap<Address, Tick>,
-    /// When a client of this router last sent `flush_all`.
+    /// When the servers last confirmed a `flush_all` of this router's clients.
     own_flush: Option<Tick>,
+    /// When the statistics of all servers last showed a flush that was not known.
+    reported_flush: Option<Tick>,
 }
 
 impl Losses {
@@ -197,6 +199,13 @@ impl Losses {
     pub(super) fn has_inherited_outage(&self, servers: &[Address]) -> bool {
         let mut outages = servers.iter().filter_map(|server| self.outages.get(server));
         outages.any(|outage| outage.is_inherited)
+    }
+
+    /// The outages that can make requests fail now.
+    pub(super) fn recent_outages(&self, now: Tick) -> impl Iterator<Item = MarkId> {
+        let is_recent =
+            move |outage: &&Outage| outage.ended.is_none_or(|at| now <= at.plus(OUTAGE_SLACK_SECONDS));
+        self.outages.values().filter(is_recent).map(|outage| outage.mark)
     }
 
     pub(super) fn is_server_down(&self) -> bool {
@@ -333,7 +342,10 @@ impl Losses {
     /// Marks a `flush_all` of this router's clients that takes effect at `due`.
     pub(super) fn own_flush(&mut self, scene: &mut Scene<'_>, due: Tick) {
         self.own_flush = Some(scene.now);
-        self.flush_of_all(scene, due);
+        // A silent server delays the confirmation, so the statistics of the others can be first.
+        if self.reported_flush.take().is_none_or(|at| at < due) {
+            self.flush_of_all(scene, due);
+        }
     }
 
     fn flush_of_all(&mut self, scene: &mut Scene<'_>, at: Tick) {
@@ -421,7 +433,8 @@ impl Losses {
         match flushed[..] {
             [] => {}
             _ if flushed.len() >= answered.max(2).min(scene.servers.len()) => {
-                self.flush_of_all(scene, scene.now)
+                self.reported_flush = Some(scene.now);
+                self.flush_of_all(scene, scene.now);
             }
             _ => {
                 let names = Vec::from_iter(flushed.iter().map(|report| report.server.name.as_str()));

@@ -66,6 +66,8 @@ struct Counts {
     bytes_read: u64,
     gets: u64,
     misses: u64,
+    /// The requests of clients that no server has answered.
+    failures: u64,
 }
 
 /// What a round begins with.
@@ -80,7 +82,8 @@ pub(super) struct Taken {
 /// What a round learns from the rest of the page.
 pub(super) struct News<'n> {
     pub config: &'n Config,
-    pub events: Vec<Event>,
+    /// `None` until the router has served, so that its first servers are no change.
+    pub events: Option<Vec<Event>>,
     /// The pools that have had a change of servers since the last round, and whether it copies their items.
     pub warm: BTreeMap<String, bool>,
     pub wants_forecast: bool,
@@ -110,6 +113,8 @@ pub(super) struct Explainer<'e> {
     deferred: Vec<Miss>,
     /// When the round before began, in microseconds. The events of a round have happened since.
     watched_at: u64,
+    /// The failed requests that no outage explains so far, and the time of the last one.
+    unblamed_failures: (u64, Tick),
     schedule: Schedule,
     grown: Tick,
     /// How often the router has distrusted each server, and when it last had a reason to empty it.
@@ -140,6 +145,7 @@ impl<'e> Explainer<'e> {
             earlier_seconds: BTreeMap::new(),
             deferred: Vec::new(),
             watched_at: 0,
+            unblamed_failures: (0, now()),
             schedule: Schedule::default(),
             grown: now(),
             distrust: HashMap::new(),
@@ -166,6 +172,7 @@ impl<'e> Explainer<'e> {
             bytes_read: registry.sum(|worker| worker.bytes_read.get()),
             gets: registry.sum(|worker| worker.get_hits.get() + worker.get_misses.get()),
             misses: registry.sum(|worker| worker.get_misses.get()),
+            failures: registry.sum(|worker| worker.failures.total()),
         };
         Taken {
             at: clock::micros(),
@@ -181,11 +188,12 @@ impl<'e> Explainer<'e> {
         let by_address =
             HashMap::<_, _>::from_iter(config.servers().map(|(_, server)| (&server.address, server)));
         let servers = Vec::from_iter(by_address.into_values().cloned());
-        let has_events = !news.events.is_empty();
         let before = std::mem::replace(&mut self.rings, places::rings(config));
+        let (events, before) = (news.events).map_or_else(Default::default, |events| (events, before));
+        let has_events = !events.is_empty();
         self.inherit_outages(&servers);
         self.mark(&servers, |losses, scene| {
-            losses.of_router(scene, news.events, &before, &news.warm);
+            losses.of_router(scene, events, &before, &news.warm);
             let cut_short = shared.change.progress.borrow().cut_short.clone();
             cut_short.iter().for_each(|pool| losses.cut_short(pool));
             taken.flushes.iter().for_each(|due| losses.own_flush(scene, *due));
@@ -199,6 +207,7 @@ impl<'e> Explainer<'e> {
             }
         });
         self.watched_at = taken.at;
+        self.count_failures(taken.counts.failures);
         let routers = self.routers();
         let has_peers = routers > 1;
         let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
@@ -248,6 +257,24 @@ impl<'e> Explainer<'e> {
             self.log.sample.grow(now());
         }
         visits
+    }
+
+    /// Adds the failed requests of this round to the outages. A server is marked down only after its first failures.
+    fn count_failures(&mut self, total: u64) {
+        let (waiting, last) = &mut self.unblamed_failures;
+        if last.plus(BUSY_SECONDS) < now() {
+            *waiting = 0;
+        }
+        if total > self.counts.failures {
+            (*waiting, *last) = (*waiting + total - self.counts.failures, now());
+        }
+        let outages = Vec::from_iter(self.losses.recent_outages(now()));
+        if !outages.is_empty() && *waiting > 0 {
+            let (failures, mut explained) = (std::mem::take(waiting), self.explained.lock());
+            for mark in outages {
+                *explained.failures.entry(mark).or_default() += failures;
+            }
+        }
     }
 
     /// Goes on counting for the outages that the router's last run has left open.
@@ -487,14 +514,16 @@ impl<'e> Explainer<'e> {
                 EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,
                 _ => &marked.text,
             };
+            let failures = self.explained.lock().failures.get(&mark).copied().unwrap_or(0);
             let line = EventLine {
+                failed_requests: (failures > 0).then_some(failures),
                 hits_lost: Some(cost.hits_lost),
                 seconds: Some(seconds.into()),
                 ..EventLine::new(
                     "cost",
                     format!(
                         "cost of \"{what}\", {age} s ago: {}",
-                        report::lost(cost.hits_lost)
+                        report::lost(cost.hits_lost, failures)
                     ),
                 )
             };

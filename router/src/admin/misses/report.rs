@@ -33,6 +33,8 @@ pub(crate) struct Explained {
     pub events: BTreeMap<EventKind, (u64, u64)>,
     /// What each of them has hit, while the history has it.
     about: BTreeMap<MarkId, About>,
+    /// The requests of clients that have failed during each outage.
+    pub(super) failures: BTreeMap<MarkId, u64>,
 }
 
 impl Explained {
@@ -41,6 +43,7 @@ impl Explained {
         self.about.insert(mark, about);
         let oldest = history.mark_ids().next();
         self.about.retain(|mark, _| Some(*mark) >= oldest);
+        self.failures.retain(|mark, _| Some(*mark) >= oldest);
     }
 
     pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix, causes: Causes) {
@@ -84,6 +87,7 @@ impl Explained {
                     build!(Price {
                         kind: EventKind::named(cost.kind()),
                         hits_lost: cost.hits_lost,
+                        failed_requests: self.failures.get(&id).copied().unwrap_or(0),
                         normal_after_seconds: cost.normal_after_seconds.map(u64::from),
                     })
                 });
@@ -159,6 +163,7 @@ pub(in crate::admin) fn add(sum: &mut Misses, other: Misses) {
                 .map(|(one, two)| one.max(two)),
         };
         own.hits_lost = own.hits_lost.saturating_add(theirs.hits_lost);
+        own.failed_requests = own.failed_requests.saturating_add(theirs.failed_requests);
     }
     sum.events.sort_by_key(|event| event.at);
     put_into_words(sum);
@@ -190,7 +195,7 @@ fn put_into_words(report: &mut Misses) {
             let after = at.saturating_add(seconds).saturating_add(HANDOVER_SECONDS);
             falls.iter().any(|fall| fall.contains(&after))
         };
-        let lost = lost(price.hits_lost);
+        let lost = lost(price.hits_lost, price.failed_requests);
         price.text = match (price.hits_lost, price.normal_after_seconds) {
             (_, None) => format!("{lost} so far"),
             (0, _) => lost,
@@ -201,11 +206,21 @@ fn put_into_words(report: &mut Misses) {
     }
 }
 
-pub(super) fn lost(hits: u64) -> String {
-    match hits {
+/// A failed get is also a lost hit, so the failed requests are named if there are more of them.
+pub(super) fn lost(hits: u64, failed_requests: u64) -> String {
+    let failed = match failed_requests {
+        1 => "1 request failed".to_owned(),
+        requests => format!("about {} requests failed", three_digits(requests)),
+    };
+    let lost = match hits {
+        0 if failed_requests > 0 => return failed,
         0 => "no hits lost".to_owned(),
         1 => "about 1 hit lost".to_owned(),
         hits => format!("about {} hits lost", three_digits(hits)),
+    };
+    match failed_requests > hits {
+        true => format!("{failed} and {lost}"),
+        false => lost,
     }
 }
 
@@ -267,6 +282,23 @@ mod tests {
             "b restarted empty: about 1,230,000 hits lost so far",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
+    }
+
+    #[test]
+    fn failed_writes_are_never_called_harmless() {
+        for (hits_lost, failed_requests, expected) in [
+            (0, 0, "no hits lost so far"),
+            (0, 30, "about 30 requests failed so far"),
+            (10, 30, "about 30 requests failed and about 10 hits lost so far"),
+            (30, 30, "about 30 hits lost so far"),
+        ] {
+            let answer = |price| {
+                from_value::<Misses>(json!({"events": [{"text": "b is down", "price": price}]})).unwrap()
+            };
+            let mut sum = answer(json!({"hits_lost": hits_lost}));
+            add(&mut sum, answer(json!({"failed_requests": failed_requests})));
+            assert_eq!(sum.events[0].price.as_ref().unwrap().text, expected);
+        }
     }
 
     #[test]

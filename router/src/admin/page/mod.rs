@@ -32,7 +32,11 @@ use crate::wire::request::Op;
 pub(crate) async fn page() -> Response {
     static HTML: LazyLock<String> = LazyLock::new(|| {
         let body = include_str!("page.html").replace("{{dashboard}}", dashboard::BODY);
-        let script = format!("{}{}", dashboard::SCRIPT, include_str!("page.js"));
+        let script = format!(
+            "{}{}",
+            dashboard::SCRIPT,
+            concat!(include_str!("machines.js"), include_str!("page.js"))
+        );
         let style = format!("{}{}", dashboard::STYLE, include_str!("page.css"));
         let page = Page {
             title: "Hearth router",
@@ -82,6 +86,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
         .collect();
     json!({
         "host": shared.settings.defaults.host_id,
+        "machine": super::recorder::machine(shared),
         "zone": config.zone,
         "version": service::internal::version(),
         "uptime_seconds": shared.settings.started.elapsed().as_secs(),

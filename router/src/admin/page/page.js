@@ -87,6 +87,7 @@ const findings = (status, cluster) => {
 };
 /* A router knows the state of a server only while it has a connection to it. */
 const allWell = (status) => {
+  if (status.machine) return machinesAreWell(checks);
   const all = status.pools.flatMap((pool) => pool.servers), count = (servers) => new Set(servers.map((server) => server.name)).size;
   const servers = count(all), up = count(all.filter((server) => server.state === "up"));
   if (!servers) return ["warn", "There are no servers"];
@@ -121,8 +122,9 @@ const drawState = (status, cluster) => {
   const fall = fallOfHitRate() ? [{ tone: "warn", title: fallOfHitRate()[0], what: fallOfHitRate()[1], codes: [] }] : [];
   const others = checked.length ? [{ tone: "warn", title: plural(checked.length, "problem", "problems") }] : [];
   const [first] = [...troubles, ...others, ...fall, ...own], [tone, words] = first ? [first.tone, first.title] : allWell(status);
-  showState(tone, words, `Hearth router on ${status.host}`);
-  put("about", `version ${status.version}, up ${lasting(status.uptime_seconds)}, ${plural(status.clients, "client", "clients")} here`);
+  showState(tone, words, status.machine ? clusterTitle(status, cluster) : `Hearth router on ${status.host}`);
+  const about = `version ${status.version}, up ${lasting(status.uptime_seconds)}`;
+  put("about", status.machine ? `shown by ${status.machine}, ${about}` : `${about}, ${plural(status.clients, "client", "clients")} here`);
   /* The problem of a member's machine names all its consequences. */
   const isMachineDown = checks?.routers?.[0]?.report?.member && checked.some(({ code }) => code === "server_silent");
   const covered = [...checked.map(({ code }) => code), ...(isMachineDown ? ["machine_down", "copies_missing", "coordinator_unusable", "router_lost", "router_silent"] : [])];
@@ -133,6 +135,7 @@ const drawState = (status, cluster) => {
   byId("alarm").dataset.said = said;
   byId("alarm").hidden = !first;
   byId("alarm").className = `card alarm ${tone}`;
+  if (status.machine) return put("memory-note", "each item counted once");
   placeTables(troubles.length + checked.length > 0);
   const limits = new Map(status.pools.flatMap((pool) => pool.servers.map((server) => [server.name, server.memory_limit_bytes])));
   const isKnown = limits.size && [...limits.values()].every(Boolean);
@@ -183,6 +186,7 @@ const memoryOf = ({ name, memory, servers }) => {
 let overloaded = [];
 const drawPools = (status, current) => {
   byId("memories").replaceChildren(...status.pools.filter((pool) => pool.servers.length).map(memoryOf));
+  if (status.machine) return drawMachines(status, checks);
   byId("pools").replaceChildren(...status.pools.map((pool) => {
     const card = make("section", null, "card scroll"), head = card.appendChild(make("div", null, "head"));
     head.append(make("h2", `Pool ${pool.name}`), make("span", placementOf(pool, status), "dim"));
@@ -209,11 +213,37 @@ const drawPools = (status, current) => {
 };
 
 /* Whose clients the figures count. */
-const scopeOf = ({ routers, unlisted_routers: unlisted }) => {
+const scopeOf = ({ routers, unlisted_routers: unlisted }, { machine }) => {
   const known = routers.filter((router) => !router.missing).length;
-  if (unlisted) return ["warn", `This dashboard counts the clients of this router only. ${plural(unlisted, "other router has", "other routers have")} lately used the same servers. Give all routers a --coordinator to see them together.`];
-  if (known < routers.length) return ["warn", `This dashboard counts the clients of ${known} of ${routers.length} routers. The figures of the others are missing.`];
-  return ["dim", routers.length === 1 ? "This dashboard counts the clients of this router. It knows of no other." : `This dashboard counts the clients of all ${routers.length} routers.`];
+  const all = machine ? Math.max(known, checks?.machines?.length ?? 0) : routers.length, [one, many] = machine ? ["machine", "machines"] : ["router", "routers"];
+  if (unlisted) return ["warn", `This dashboard counts the clients of this router only. ${plural(unlisted, "other router has", "other routers have")} lately used the same servers. Give all routers a --coordinator to see them together.`, "of this router only"];
+  if (known < all) return ["warn", `This dashboard counts the clients of ${known} of ${all} ${many}. The figures of the others are missing.`, `of ${known} of ${all} ${many}`];
+  return ["dim", all === 1 ? `This dashboard counts the clients of this ${one}. It knows of no other.` : `This dashboard counts the clients of all ${all} ${many}, and the latency of the slowest.`, ""];
+};
+
+/* Says which figures are of one router or machine alone, and which lack some. */
+const drawScopes = (status, cluster) => {
+  const [tone, scope, lacking] = scopeOf(cluster, status), own = status.machine ?? "this router";
+  const hasOthers = cluster.routers.length > 1 || cluster.unlisted_routers > 0 || checks?.machines?.length > 1;
+  Object.assign(byId("scope"), { textContent: scope, className: tone });
+  for (const note of document.querySelectorAll(".lacking")) note.textContent = lacking;
+  for (const note of document.querySelectorAll(".alone")) note.textContent = hasOthers ? `of ${own} alone` : "";
+  put("events-note", cluster.routers.length > 1 ? `as ${own} saw them. Costs are those of all clients` : "");
+};
+
+/* The pending deletes of all routers. Those of the others come with the checks, so they can be some seconds old. */
+let ownPending = [];
+const drawPending = (status, cluster) => {
+  const others = (checks?.routers ?? []).slice(1), sums = new Map();
+  const theirs = others.flatMap((router) => router.report?.invalidations.servers ?? []).map(({ server, pending }) => [server, pending]);
+  for (const [server, count] of [...ownPending, ...theirs]) if (count) sums.set(server, (sums.get(server) ?? 0) + count);
+  const isWhole = cluster.routers.length === 1 || (checks && others.every((router) => router.report)), noun = status.machine ? "machines" : "routers";
+  const table = (some) => tableOf([status.machine ? "Machine" : "Server", "Keys to delete there"], some);
+  byId("pending").replaceChildren(
+    ...(sums.size ? [folded("pending", [...sums].map(([server, count]) => [server, amount(count)]), table)] : []),
+    ...(!isWhole ? [make("p", `${sums.size ? "These are" : "There are none"} at the ${noun} that have answered. The others may have ${sums.size ? "more" : "some"}.`, "dim")]
+      : sums.size ? [] : [make("p", "No delete is pending.", "dim")]),
+  );
 };
 
 const routerState = (router) => {
@@ -236,12 +266,10 @@ const estimated = (share, samples) => {
 /* A prefix shows its margin, so it needs few samples. With fewer than these, the margin covers nearly all rates. */
 const SAMPLES_MIN = 5;
 
-const drawCluster = (cluster) => {
-  const [tone, scope] = scopeOf(cluster), { coordinator, routers, traffic } = cluster;
-  put("scope", scope);
+const drawCluster = (status, cluster) => {
+  const { coordinator, routers, traffic } = cluster;
   sayWhy(cluster.miss_sentence, Math.max(...routers.map((router) => router.uptime_seconds ?? 0)));
-  byId("scope").className = tone;
-  byId("cluster").hidden = !coordinator;
+  byId("cluster").hidden = !coordinator || Boolean(status.machine);
   put("coordinator", coordinator ? `${coordinator.cluster}, coordinated by ${coordinator.at}. Rates are those of the last minute` : "");
   /* Rates are those of the last minute, or of the time since a router's start. */
   const secondsOf = (router) => Math.min(60, router.uptime_seconds), seconds = secondsOf(routers[0]);
@@ -282,11 +310,10 @@ const drawRest = (status, metrics) => {
   }));
   const told = new Map(metrics.split("\n").filter((line) => line && !line.startsWith("#")).map((line) => [line.slice(0, line.lastIndexOf(" ")), Number(line.slice(line.lastIndexOf(" ") + 1))]));
   drawDatabase(status.database, told);
-  const pending = [...told].filter(([name, value]) => name.startsWith("router_invalidations_pending{") && value > 0)
-    .map(([name, value]) => [(/server="((?:[^"\\]|\\.)*)"/.exec(name)?.[1] ?? "").replace(/\\(.)/g, "$1"), amount(value)]);
-  byId("pending").replaceChildren(pending.length ? folded("pending", pending, (some) => tableOf(["Server", "Keys to delete there"], some)) : make("p", "No server has missed a delete.", "dim"));
+  ownPending = [...told].filter(([name, value]) => name.startsWith("router_invalidations_pending{") && value > 0)
+    .map(([name, value]) => [(/server="((?:[^"\\]|\\.)*)"/.exec(name)?.[1] ?? "").replace(/\\(.)/g, "$1"), value]);
   const used = told.get("router_spool_bytes"), limit = told.get("router_spool_limit_bytes"), failed = told.get("router_spool_failed");
-  put("disk", limit === undefined ? "" : failed ? "The list of pending deletes cannot be written to the disk. See the log." : `On disk: ${amount(used, "bytes")} of ${amount(limit, "bytes")}`);
+  put("disk", limit === undefined ? "" : failed ? "The list of pending deletes cannot be written to the disk. See the log." : `On the disk of ${status.machine ?? "this router"}: ${amount(used, "bytes")} of ${amount(limit, "bytes")}`);
   byId("disk").className = failed ? "bad" : "dim";
   const { config } = status;
   byId("config").replaceChildren(tableOf(null, [["Source", config.origin], ["Version", amount(config.epoch)], ["Checksum", config.checksum], ["Refused since the start", amount(config.failures)]]));
@@ -317,6 +344,8 @@ const redraw = () => {
   if (!last) return;
   drawState(...last);
   drawPools(last[0], current);
+  drawScopes(...last);
+  drawPending(...last);
 };
 
 /* The checks of `hearth status` ask each server and each router. So they run when the findings change, and otherwise
@@ -325,7 +354,7 @@ let isChecking = false, checkedAt = 0, checkedFor = null;
 const check = async (status, cluster) => {
   const servers = status.pools.flatMap((pool) => pool.servers);
   const news = JSON.stringify([servers.map((server) => [server.address, server.state.endsWith("tko")]), findings(status, cluster).map(({ codes }) => codes)]);
-  const pause = Math.max(checks?.problems.length ? 3000 : 10000, 50 * servers.length);
+  const pause = Math.max(checks?.problems.length || (status.machine && checks?.may_stop?.answer !== "yes") ? 3000 : 10000, 50 * servers.length);
   if (isChecking || (news === checkedFor && Math.abs(Date.now() - checkedAt) < pause)) return;
   [isChecking, checkedFor] = [true, news];
   checks = await json("cluster/checks").catch(() => null);
@@ -339,16 +368,22 @@ follow("router", async () => {
   return () => {
     last = [status, cluster];
     overloaded = cluster.overloaded_servers;
-    drawCluster(cluster);
-    redraw();
+    if (status.machine) {
+      arrangeForMember();
+      drawContents(status.pools[0]?.servers.length ?? 0);
+    }
+    drawCluster(status, cluster);
     drawRest(status, metrics);
+    redraw();
     document.body.dataset.state = "yes";
     check(status, cluster);
   };
 });
 /* A header can only have printable characters. The next refresh sends the token. */
 byId("token").addEventListener("change", ({ target }) => { sessionStorage.setItem(TOKEN, target.value.replace(/[^!-~]/g, "")); target.value = ""; });
-dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, server: name })[kind], (...figures) => {
-  [current, hour] = figures;
+dashboard(({ kind, name }) => ({ all: "All clients", pool: `Pool ${name}`, server: last?.[0].machine ? `Server of ${name}` : name })[kind], (newest, ofHour, view, common) => {
+  [current, hour] = [newest, ofHour];
+  if (view.machines) arrangeForMember();
+  drawInSync(view, common);
   redraw();
 }, "cluster/history", "cluster/misses");

@@ -1,5 +1,6 @@
 //! `GET /cluster`: the figures of all routers, which this router asks for at their admin addresses.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin_api::misses::Misses;
@@ -14,8 +15,9 @@ use servers::health::ServerState;
 use service::admin::internal::Sees;
 use service::admin::pages::{self, HistoryQuery};
 
-use super::summed_history::add_history;
+use super::summed_history::{add_up, prefer_recorded};
 use crate::admin::Admin;
+use crate::admin::cluster_history::Record;
 use crate::admin::mask::Mask;
 use crate::admin::misses::report;
 use crate::admin::peers::{ask_all, others, unlisted};
@@ -158,10 +160,11 @@ pub(crate) async fn own_history(
     pages::json(StatusCode::OK, &view)
 }
 
-/// `GET /cluster/history`: the charts of all routers that answer, added up.
-pub(crate) async fn history(
+/// `GET /cluster/history`: the charts of all routers, added up.
+pub(in crate::admin) async fn history(
     State(admin): State<Admin>,
     recorder: Extension<Arc<Recorder>>,
+    record: Extension<Arc<Record>>,
     Extension(sees): Extension<Sees>,
     uri: Uri,
     wanted: HistoryQuery,
@@ -170,12 +173,21 @@ pub(crate) async fn history(
         return pages::history(wanted, &recorder.history());
     };
     let path = format!("/history?{}", uri.query().unwrap_or_default());
-    let views = ask_all(&others(&admin), &path).await;
+    let others = others(&admin);
+    // The former process of a restarted router may still be listed.
+    let mut views = BTreeMap::<_, Option<Value>>::new();
+    for (other, answer) in others.iter().zip(ask_all(&others, &path).await) {
+        if answer.is_ok() || other.record.name != admin.shared.control_settings.name {
+            let view = views.entry(&other.record.name).or_default();
+            *view = view.take().or(answer.ok());
+        }
+    }
     let mut sum = json!(recorder.history().view(range));
-    views
-        .iter()
-        .flatten()
-        .for_each(|view| add_history(&mut sum, view));
+    add_up(&mut sum, &Vec::from_iter(views.into_values()));
+    if admin.member.is_some() {
+        let (recorded, machines) = record.view(range);
+        prefer_recorded(&mut sum, &json!(recorded), &machines);
+    }
     Mask(sees, &admin.shared).events(&mut sum["marks"]);
     pages::json(StatusCode::OK, &sum)
 }

@@ -46,6 +46,10 @@ const FORECAST_SECONDS: u64 = 30;
 const FEW_ROUTERS: usize = 20;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
+/// The same for a router whose history the dashboards of others add up. Members record their sum instead.
+pub(super) const SHARED_SAVE_SECONDS: u64 = 60;
+/// The length of the charts' finest step.
+pub(super) const STEP_SECONDS: u64 = 10;
 /// A new event, such as the router's start, shortens that time to this. The next start thus knows of the servers and
 /// their outages also after a crash.
 const EVENT_SAVE_SECONDS: u64 = 11;
@@ -90,12 +94,22 @@ struct Before {
     reasons: ByReason,
 }
 
+/// The directory of `--state`.
+pub(super) fn state_directory(shared: &Shared) -> Option<PathBuf> {
+    let mut options = shared.settings.options.iter();
+    let found = options.find(|(name, path)| name == "async_spool" && !path.is_empty());
+    found.map(|(_, path)| PathBuf::from(path))
+}
+
+/// The name of a member's machine.
+pub(super) fn machine(shared: &Shared) -> Option<String> {
+    Some(shared.settings.member.as_ref()?.borrow().member.name.clone())
+}
+
 impl Recorder {
     /// Loads the history from the state folder, and records until the runtime stops.
     pub(crate) fn start(shared: &Arc<Shared>) -> Arc<Self> {
-        let options = shared.settings.options.iter();
-        let mut folder = options.filter(|(name, path)| name == "async_spool" && !path.is_empty());
-        let folder = folder.next().map(|(_, path)| PathBuf::from(path));
+        let folder = state_directory(shared);
         let loaded = folder.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
             warn!(%error, "cannot read the file `history` in the --state directory: the charts start empty");
@@ -109,7 +123,12 @@ impl Recorder {
         *shared.registry.still_down.lock() = lasting
             .map(|outage| (outage.server.clone(), outage.began_unix))
             .collect();
-        history.mark(clock::unix().as_secs(), Tone::Plain, "The router was started");
+        let name = machine(shared).unwrap_or_else(|| "The router".to_owned());
+        history.mark(
+            clock::unix().as_secs(),
+            Tone::Plain,
+            format!("{name} was started"),
+        );
         let recorder = Arc::new(Self {
             folder,
             history: Mutex::new(history),
@@ -253,10 +272,10 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
             shared.registry.by_prefix.lock().learn();
         }
         let mark = recorder.history.lock().mark_ids().last();
-        let pause = if mark == saved_mark {
-            SAVE_SECONDS
-        } else {
-            EVENT_SAVE_SECONDS
+        let pause = match mark == saved_mark {
+            false => EVENT_SAVE_SECONDS,
+            true if shared.cluster.is_some() && shared.settings.member.is_none() => SHARED_SAVE_SECONDS,
+            true => SAVE_SECONDS,
         };
         if now >= saved_at + pause {
             (saved_at, saved_mark) = (now, mark);
@@ -324,9 +343,16 @@ impl Recorder {
         let point = rates(&subject, reading.all, stats::totals(&all));
         self.readings.lock().add(reading);
         let first = std::iter::once((subject, with_memory(point, &all_memory)));
-        self.history
-            .lock()
-            .record(now, first.chain(pools).chain(servers.into_values()));
+        let (points, suffix) = (
+            first.chain(pools).chain(servers.into_values()),
+            machine(shared).map(|name| format!(", as seen from {name}")),
+        );
+        history::internal::record_with_suffix(
+            &mut self.history.lock(),
+            now,
+            points,
+            &suffix.unwrap_or_default(),
+        );
         let reasons = report::sum(self.explained.lock().pools().into_values());
         if !is_first {
             let rate = |reason| (reasons[reason] - before.reasons[reason]).max(0.0) / seconds;

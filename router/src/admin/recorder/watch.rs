@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::member::Stage;
 use cluster::transition::Phase;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -24,6 +25,8 @@ pub(super) struct Watcher {
     snapshot: Option<Snapshot>,
     /// The changes since the last poll. A short one begins and ends between two polls.
     warm: Arc<Mutex<Warm>>,
+    /// Whether this is a member that had no cluster at its start.
+    is_newcomer: bool,
 }
 
 impl Watcher {
@@ -37,14 +40,25 @@ impl Watcher {
                     .extend(pools.iter().map(|(pool, record)| (pool.clone(), !record.cold)));
             }
         });
-        Self { snapshot: None, warm }
+        let stage = shared
+            .settings
+            .member
+            .as_ref()
+            .map(|own| own.borrow().member.stage);
+        Self {
+            snapshot: None,
+            warm,
+            is_newcomer: stage == Some(Stage::Waiting),
+        }
     }
 
-    /// The configuration in use, the events since the last poll, and the changes of servers among them.
-    pub(super) async fn poll(&mut self, shared: &Shared) -> (Arc<Config>, Vec<Event>, Warm) {
+    /// The configuration in use, the events since the last poll, and the changes of servers among them. The events
+    /// are `None` if there is no earlier state to compare with.
+    pub(super) async fn poll(&mut self, shared: &Shared) -> (Arc<Config>, Option<Vec<Event>>, Warm) {
         // A router that has never served has only the servers of its own configuration. It is no event that it gets
-        // those of its cluster.
-        let has_served = self.snapshot.is_some() || shared.gate.is_ready();
+        // those of its cluster, and neither is the resize with which a cluster is founded.
+        let is_founding = self.is_newcomer && shared.change.progress.borrow().phase != Phase::Steady;
+        let has_served = self.snapshot.is_some() || shared.gate.is_ready() && !is_founding;
         let (config, mut progress) = (shared.config.load_full(), shared.change.progress.subscribe());
         if self
             .snapshot
@@ -69,7 +83,11 @@ impl Watcher {
                 .iter()
                 .map(|(pool, record)| (pool.clone(), !record.cold)),
         );
-        (config, events.unwrap_or_default(), warm)
+        // Members resize warm unless an operator says otherwise. A new or paused one can miss a whole resize.
+        for view in config.pools.iter().filter(|_| shared.settings.member.is_some()) {
+            warm.entry(view.pool.name.clone()).or_insert(true);
+        }
+        (config, events, warm)
     }
 }
 
@@ -133,7 +151,13 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
         };
         (name.clone(), server)
     };
+    let coordinator = shared.role.as_ref().and_then(|role| role.coordinator());
+    let coordinator = coordinator.map(|it| match it.name.rsplit_once(':') {
+        Some((machine, _port)) if shared.settings.member.is_some() => machine.to_owned(),
+        _ => it.name,
+    });
     Snapshot {
+        coordinator,
         epoch: config.epoch,
         servers: pools.values().flat_map(BTreeMap::keys).map(server).collect(),
         pools,
