@@ -136,8 +136,8 @@ text = "look here"
 }
 
 /// Sends many gets, because a node needs them before it exports hit rate estimates for other memory sizes.
-fn reread_many_keys(node: &Process) {
-    let mut client = Client::connect(node.addr());
+pub(crate) fn reread_many_keys(node: SocketAddr) {
+    let mut client = Client::connect(node);
     for batch in 0..400 {
         let keys = (0..500).map(|key| format!("many:{}", batch % 100 * 500 + key));
         let request = |key| match batch < 100 {
@@ -238,7 +238,7 @@ fn answers(prometheus: &Prometheus, question: &str) -> Result<usize, String> {
 
 /// Waits until every query returns data. On timeout, lists the empty queries.
 #[track_caller]
-fn all_answered(prometheus: &Prometheus, mut asked: Vec<Asked>) {
+pub(crate) fn all_answered(prometheus: &Prometheus, mut asked: Vec<Asked>) {
     assert!(!asked.is_empty());
     eventually(PATIENCE, "every query has an answer", || {
         let mut why = String::new();
@@ -326,6 +326,17 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     let here = Process::start(Program::CacheNode, &["-t", "1"]);
     let config = crate::regions::manuals_file(&[here.addr()], &[tests::ports::unused_address()]);
     let of_region = Process::start_router(folder.path(), &config.to_string(), &["-t", "1"]);
+    // Only a member, or a router like it, has the metrics of a coordinator and of local reads.
+    let (state, zoned) = (
+        tempfile::tempdir().expect("a directory"),
+        [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"])),
+    );
+    let list = format!("a={}@a,b={}@b", zoned[0].addr(), zoned[1].addr());
+    let line = format!(
+        "-t 1 --sharded {list} --copies 2 --zone a --coordinator own --state {}",
+        state.path().display()
+    );
+    let coordinator = Process::start(Program::Router, &Vec::from_iter(line.split(' ')));
     let nodes = cluster.servers.iter().map(Process::admin).collect();
     let targets = [
         ("cache-node", nodes),
@@ -335,11 +346,12 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
                 cluster.router().admin(),
                 replicas.router().admin(),
                 of_region.admin(),
+                coordinator.admin(),
             ],
         ),
         ("loadtest", vec![load.metrics]),
     ];
-    reread_many_keys(&cluster.servers[0]);
+    reread_many_keys(cluster.servers[0].addr());
     let prometheus = Prometheus::start(&targets).unwrap_or_else(|error| panic!("{error}"));
     let mut asked = Vec::new();
     for (name, dashboard) in dashboards() {

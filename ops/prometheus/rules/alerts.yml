@@ -24,12 +24,14 @@ groups:
           runbook_url: ops/runbook/HitRateDrop.md
       - alert: NodeCold
         # Routers compare a server with its pool. Without a router, a node is compared with its cluster.
+        # With local reads, a server's hit rate is that of its own clients, and CopiesMissing covers a cold one.
         expr: |
           label_replace(
             server:router_get_hits:rate1m / (server:router_gets:rate1m > 1)
               < on (cluster, pool) group_left
                 0.8 * sum by (cluster, pool) (server:router_get_hits:rate1m) / sum by (cluster, pool) (server:router_gets:rate1m)
-              and on (cluster, server) router_server_uptime_seconds < 600,
+              and on (cluster, server) router_server_uptime_seconds < 600
+              unless on (cluster, pool) router_server_expected_read_ratio,
             "instance", "$1", "server", "(.+)"
           )
           or instance:memcached_hit_ratio:rate1m
@@ -47,7 +49,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The busiest node of {{ $labels.cluster }} has {{ $value | humanize }} times the average load."
+          summary: "The busiest node of {{ $labels.cluster }} has {{ $value | humanize }} times its share of the load."
           description: "Typical causes are a hot key, unequal weights, or a hash that is uneven."
           runbook_url: ops/runbook/ShardSkew.md
       - alert: BackendNearLimit
@@ -210,6 +212,23 @@ groups:
           summary: "Pool {{ $labels.pool }} has only {{ $value }} replicas in sync."
           description: "A server is down, or is still being refilled. Do not restart or remove another one."
           runbook_url: ops/runbook/CopiesMissing.md
+      - alert: CoordinatorUnreachable
+        # Members choose another coordinator within about 15 s.
+        expr: count by (cluster) (router_store_reachable == 0)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The coordinator of {{ $labels.cluster }} is unreachable for {{ $value }} of its routers."
+          description: "Clients are served, but nothing is refilled or resized. Do not restart another machine."
+          runbook_url: ops/runbook/CoordinatorUnreachable.md
+      - alert: SeveralCoordinators
+        expr: sum by (cluster) (router_coordinator) > 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.cluster }} has {{ $value }} coordinators."
+          description: "There is a network partition, or the machines form several clusters. Clients may read stale values."
+          runbook_url: ops/runbook/SeveralCoordinators.md
       - alert: InvalidationsSpooled
         expr: sum by (cluster, pool, server) (router_invalidations_pending) > 0
         for: 1m

@@ -20,9 +20,21 @@ groups:
         expr: sum by (cluster, server) (rate(router_upstream_gets_total[1m])) * on (cluster, server) group_right group by (cluster, pool, server) (router_server_uptime_seconds)
       - record: server:router_get_hits:rate1m
         expr: sum by (cluster, server) (rate(router_upstream_gets_total{result="hit"}[1m])) * on (cluster, server) group_right group by (cluster, pool, server) (router_server_uptime_seconds)
+      # With replicas and zones, each router prefers its own zone. A server's fair share then follows the routers' traffic.
+      - record: server:router_gets:over_expected
+        expr: |
+          sum by (cluster, pool, server) (
+            sum by (cluster, instance, server) (rate(router_upstream_gets_total[1m]))
+              * on (cluster, instance, server) group_right () (router_server_expected_read_ratio >= bool 0)
+          ) / (
+            sum by (cluster, pool, server) (
+              sum by (cluster, instance, pool) (rate(router_pool_gets_total[1m]))
+                * on (cluster, instance, pool) group_right router_server_expected_read_ratio
+            ) > 1
+          )
       # 1 is perfect balance; a server at 1.3 has 30 % more to do than its share. Below one get a second, that is noise.
       - record: pool:router_gets:max_over_mean
-        expr: max by (cluster, pool) (server:router_gets:rate1m) / (avg by (cluster, pool) (server:router_gets:rate1m) > 1)
+        expr: max by (cluster, pool) (server:router_gets:over_expected) or max by (cluster, pool) (server:router_gets:rate1m) / (avg by (cluster, pool) (server:router_gets:rate1m) > 1)
       - record: cluster:memcached_gets:max_over_mean
         expr: max by (cluster) (pool:router_gets:max_over_mean) or (max by (cluster) (instance:memcached_gets:rate1m) / (avg by (cluster) (instance:memcached_gets:rate1m) > 0) unless on (cluster) server:router_gets:rate1m)
       # What the application sees. Servers know nothing of the gets that a router could not send to them, so they

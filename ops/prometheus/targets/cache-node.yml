@@ -1,4 +1,4 @@
-# Admin addresses of the nodes. Prometheus sees a change of this file by itself.
-# Do not list stock memcached: the routers report for it. Without nodes, write `targets: []`.
-- targets: ["127.0.0.1:9111", "127.0.0.1:9112", "127.0.0.1:9113"]
+# Admin addresses of separate cache-nodes, such as ["10.0.0.1:9111", "10.0.0.2:9111"].
+# Do not list members, whose own address has their server's metrics, or stock memcached, for which the routers report.
+- targets: []
   labels: { cluster: main, namespace: cache }

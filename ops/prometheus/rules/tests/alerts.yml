@@ -157,7 +157,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: main }
             exp_annotations:
-              summary: "The busiest node of main has 1.5 times the average load."
+              summary: "The busiest node of main has 1.5 times its share of the load."
               description: "Typical causes are a hot key, unequal weights, or a hash that is uneven."
               runbook_url: "ops/runbook/ShardSkew.md"
 
@@ -818,3 +818,99 @@ tests:
               summary: "The database behind main cannot answer all cache misses. r:1 delays them."
               description: "Reads of missing keys wait, and are refused with --protect-database error. After a loss of the cache, this ends when the hot keys are back."
               runbook_url: "ops/runbook/DatabaseOverloaded.md"
+
+  # Members read their own replicas. The keys are even, and most clients are on web0.
+  - interval: 15s
+    input_series:
+      - { series: 'router_pool_gets_total{cluster="main", instance="web0:1", pool="main"}', values: '0+4200x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web0", result="hit"}', values: '0+2800x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web0", pool="main"}', values: '0.667x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web1", result="hit"}', values: '0+700x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web1", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web2", result="hit"}', values: '0+700x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web2", pool="main"}', values: '0.167x60' }
+      - { series: 'router_pool_gets_total{cluster="main", instance="web1:1", pool="main"}', values: '0+900x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web0", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web0", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web1", result="hit"}', values: '0+600x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web1", pool="main"}', values: '0.667x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web2", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web2", pool="main"}', values: '0.167x60' }
+      - { series: 'router_pool_gets_total{cluster="main", instance="web2:1", pool="main"}', values: '0+900x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web0", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web0", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web1", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web1", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web2", result="hit"}', values: '0+600x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web2", pool="main"}', values: '0.667x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web0", pool="main"}', values: '0+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web1", pool="main"}', values: '0+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web2", pool="main"}', values: '0+15x60' }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 14m
+        exp_samples: []
+
+  # The members are equally busy, and a hot key has its replicas on web0 and web1.
+  - interval: 15s
+    input_series:
+      - { series: 'router_pool_gets_total{cluster="main", instance="web0:1", pool="main"}', values: '0+3900x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web0", result="hit"}', values: '0+3600x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web0", pool="main"}', values: '0.667x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web1", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web1", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web0:1", server="web2", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web0:1", server="web2", pool="main"}', values: '0.167x60' }
+      - { series: 'router_pool_gets_total{cluster="main", instance="web1:1", pool="main"}', values: '0+3900x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web0", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web0", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web1", result="hit"}', values: '0+3600x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web1", pool="main"}', values: '0.667x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web1:1", server="web2", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web1:1", server="web2", pool="main"}', values: '0.167x60' }
+      - { series: 'router_pool_gets_total{cluster="main", instance="web2:1", pool="main"}', values: '0+3900x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web0", result="hit"}', values: '0+3150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web0", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web1", result="hit"}', values: '0+150x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web1", pool="main"}', values: '0.167x60' }
+      - { series: 'router_upstream_gets_total{cluster="main", instance="web2:1", server="web2", result="hit"}', values: '0+600x60' }
+      - { series: 'router_server_expected_read_ratio{cluster="main", instance="web2:1", server="web2", pool="main"}', values: '0.667x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web0", pool="main"}', values: '0+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web1", pool="main"}', values: '0+15x60' }
+      - { series: 'router_server_uptime_seconds{cluster="main", instance="web0:1", server="web2", pool="main"}', values: '0+15x60' }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - { labels: '{alertname="ShardSkew"}', value: 1 }
+
+  # A takeover within a minute, and later a lasting partition in which both sides have a coordinator.
+  - interval: 15s
+    input_series:
+      - { series: 'router_store_reachable{cluster="main", instance="a:1"}', values: '1 0 0 1x17 0x20' }
+      - { series: 'router_store_reachable{cluster="main", instance="b:1"}', values: '1x41' }
+      - { series: 'router_coordinator{cluster="main", instance="b:1"}', values: '1x41' }
+      - { series: 'router_coordinator{cluster="main", instance="c:1"}', values: '0 1 1 0x17 1x20' }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: CoordinatorUnreachable
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: SeveralCoordinators
+        exp_alerts: []
+      - eval_time: 9m
+        alertname: CoordinatorUnreachable
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: main }
+            exp_annotations:
+              summary: "The coordinator of main is unreachable for 1 of its routers."
+              description: "Clients are served, but nothing is refilled or resized. Do not restart another machine."
+              runbook_url: "ops/runbook/CoordinatorUnreachable.md"
+      - eval_time: 9m
+        alertname: SeveralCoordinators
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: main }
+            exp_annotations:
+              summary: "main has 2 coordinators."
+              description: "There is a network partition, or the machines form several clusters. Clients may read stale values."
+              runbook_url: "ops/runbook/SeveralCoordinators.md"
