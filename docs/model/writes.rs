@@ -6,7 +6,8 @@
 //! - STALE if such a server holds a value that a newer write has replaced;
 //! - SPLIT if everything has ended, and two servers hold different values;
 //! - TWICE if a lock gets a second holder, or two increments start from the same value;
-//! - LOST if everything has ended, and no server holds the last value, although none was evicted.
+//! - LOST if everything has ended, and no server holds the last value, although none was evicted;
+//! - WRONG if a delete misreports whether there was an item, or a get has read the value of a refused add.
 //!
 //! An add that reads a value before it asks for the turn is refused at once. That read is a get, so STALE covers it. The
 //! line in which routers wait only chooses one of the orders that are all tried here.
@@ -14,10 +15,13 @@
 //! A refused write repairs the servers that lack the item with a `Copy`. Its own turn is not enough for that: the turn
 //! can expire unnoticed, and the repair would then bring back what a delete is removing.
 //!
+//! Each add either *reserves* its key, with placeholders behind its requests for the lease, or does not. Routers of
+//! 0.4.0 never do, and are otherwise the same, so every run includes them.
+//!
 //! `rustc -O --edition 2021 writes.rs && ./writes [--ops 3] [--servers 3] [--trace]`
 
 use std::collections::{HashSet, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Item {
@@ -48,6 +52,8 @@ enum Weather {
     Partition,
     /// Server 0 dies at some moment.
     Death,
+    /// The router of the first operation dies at some step. What it has left then expires, in any order.
+    Crash,
     /// A partition in which claims and turns vanish too, as after a long pause. A write then replaces the values
     /// before it only once it is acknowledged, and TWICE and LOST can happen.
     Storm,
@@ -67,11 +73,30 @@ enum Rule {
     CopyAsksSource,
 }
 
+/// Ways to save a round trip that the router does not take. Each is tried once, and must break the design.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Shortcut {
+    /// A delete sends its placeholders with its requests for the lease. It reports any item that it has replaced.
+    DeleteHidesEarly,
+    /// The same, but it reports only an item that it has read with the lease.
+    DeleteHidesEarlyAndRereads,
+    /// A delete is acknowledged once all its placeholders stand.
+    DeleteAnswersEarly,
+    /// An add stores at the followers while it runs at the leader.
+    AddStoresAtOnce,
+    /// So does a set that has found no item.
+    SetStoresAtOnce,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Step {
     /// Takes the turn at a server and reads its item. A set may claim the followers in the same step.
     #[default]
     Take,
+    /// An add asks for the lease. Whatever the answer is, it stores a placeholder if the key is missing.
+    Reserve,
+    /// It has not got everything, so it removes its placeholders.
+    Unreserve,
     ReadAgain,
     Claim,
     Announce,
@@ -110,6 +135,10 @@ struct Op {
     has_lost_turn: bool,
     /// The servers at which a set has found the turn taken, or expects that. It claims them only with the turn.
     waited: u8,
+    /// The servers that have got the first half of `Reserve`.
+    asked: u8,
+    /// Whether `Run` goes to all servers.
+    is_at_once: bool,
     /// The leader of a write, or the target of a copy. A copy also has a source.
     leader: u8,
     source: u8,
@@ -132,6 +161,8 @@ struct State {
     /// The value that one server would hold now.
     current: Option<u8>,
     is_given_twice: bool,
+    is_misreported: bool,
+    has_crashed: bool,
 }
 
 /// What an operation does at a server. Faults have no operation.
@@ -141,11 +172,17 @@ fn members(set: u8) -> impl Iterator<Item = usize> {
     (0..SERVERS_MAX).filter(move |server| set >> server & 1 != 0)
 }
 
+impl Step {
+    fn is_survey(self) -> bool {
+        matches!(self, Self::Take | Self::Reserve | Self::ReadAgain)
+    }
+}
+
 impl State {
     fn set_pending(&mut self, servers: u8) {
         self.pending = servers;
         for op in &mut self.ops {
-            op.has_outdated_reads |= op.has_begun && matches!(op.step, Step::Take | Step::ReadAgain);
+            op.has_outdated_reads |= op.has_begun && op.step.is_survey();
         }
     }
 
@@ -159,21 +196,48 @@ impl State {
     }
 }
 
-/// The standard hash would take most of the time.
+/// The search keeps 64 bits of each state, as TLC does. Whole states, or the standard hash, would take most of the time.
 #[derive(Default)]
-struct Fnv(u64);
+struct Fingerprint {
+    sum: u64,
+    fields: u8,
+}
 
-impl Hasher for Fnv {
+/// A pseudorandom odd factor for each field, from SplitMix64. The products of a sum do not wait for each other.
+static FACTORS: [u64; 256] = {
+    let (mut factors, mut at) = ([0; 256], 0);
+    while at < factors.len() {
+        let mixed = (at as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let mixed = (mixed ^ mixed >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
+        factors[at] = mixed ^ mixed >> 31 | 1;
+        at += 1;
+    }
+    factors
+};
+
+impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_isize(isize::from(*byte)));
+        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
     }
 
     fn write_isize(&mut self, number: isize) {
-        self.0 = (self.0 ^ number as u64).wrapping_mul(0x100_0000_01B3);
+        self.write_u64(number as u64);
+    }
+
+    fn write_usize(&mut self, number: usize) {
+        self.write_u64(number as u64);
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        self.sum = self
+            .sum
+            .wrapping_add(number.wrapping_mul(FACTORS[usize::from(self.fields)]));
+        self.fields += 1;
     }
 
     fn finish(&self) -> u64 {
-        (self.0 ^ self.0 >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        self.sum ^ self.sum >> 32
     }
 }
 
@@ -181,12 +245,42 @@ struct Design<'d> {
     servers: usize,
     weather: Weather,
     without: Option<Rule>,
+    shortcut: Option<Shortcut>,
     mix: &'d [Kind],
+    /// The value that all servers hold at the start.
+    first: Option<u8>,
 }
 
 impl Design<'_> {
     fn has(&self, rule: Rule) -> bool {
         self.without != Some(rule)
+    }
+
+    fn takes(&self, shortcut: Shortcut) -> bool {
+        self.shortcut == Some(shortcut)
+    }
+
+    /// Whether the operation replaces the item at `server` together with its request for the lease.
+    fn hides_early(&self, number: usize, op: &Op, server: usize) -> bool {
+        match self.mix[number] {
+            Kind::Set => server != usize::from(op.leader),
+            Kind::Delete => {
+                self.takes(Shortcut::DeleteHidesEarly) || self.takes(Shortcut::DeleteHidesEarlyAndRereads)
+            }
+            _ => false,
+        }
+    }
+
+    fn read(&self, state: &mut State, number: usize, server: usize) {
+        let (kind, seen) = (self.mix[number], &mut state.ops[number].seen[server]);
+        *seen = match (*seen, state.items[server]) {
+            _ if kind == Kind::Set && !self.takes(Shortcut::SetStoresAtOnce) => Item::Nothing,
+            (item @ Item::Value(_), _) if kind == Kind::Delete && self.takes(Shortcut::DeleteHidesEarly) => {
+                item
+            }
+            (_, Item::Claim(_)) => Item::Claim(0),
+            (_, item) => item,
+        };
     }
 
     fn all(&self) -> u8 {
@@ -265,25 +359,41 @@ impl Design<'_> {
                 if op.step == Step::Take && self.has(Rule::TakeTurns) {
                     state.turns[server] = Some(own);
                 }
-                if kind != Kind::Set {
-                    state.ops[number].seen[server] = match item {
-                        Item::Claim(_) => Item::Claim(0),
-                        item => item,
-                    };
-                }
-                if kind == Kind::Set && server != usize::from(op.leader) && op.waited & bit == 0 {
+                self.read(state, number, server);
+                if self.hides_early(number, &op, server) && op.waited & bit == 0 {
                     claim(state);
                 }
             }
+            Step::Reserve if op.asked & bit == 0 => {
+                state.ops[number].asked |= bit;
+                state.ops[number].todo |= bit;
+                if state.turns[server].is_some() {
+                    state.ops[number].waited |= bit;
+                    return Some("finds the lease taken");
+                }
+                state.turns[server] = self.has(Rule::TakeTurns).then_some(own);
+                return Some("takes the lease");
+            }
+            Step::Reserve if item == Item::Nothing => claim(state),
+            Step::Reserve => return Some("is refused"),
+            Step::Unreserve if item != Item::Claim(own) => {}
             Step::Claim => {
                 if matches!(item, Item::Value(_)) && item == op.seen[server] {
                     state.ops[number].trusted |= bit;
                 }
                 claim(state);
             }
+            Step::Run if server != usize::from(op.leader) => match item == Item::Claim(own) {
+                true => state.items[server] = Item::Value(own + 1),
+                false => state.ops[number].refused |= bit,
+            },
             Step::Run => match (kind, item) {
                 (Kind::Add | Kind::Change, _) if state.pending & bit != 0 => return Some("gives up"),
-                (Kind::Add, _) if item != Item::Claim(own) => return Some("is refused"),
+                (Kind::Add, _) if item != Item::Claim(own) => {
+                    state.is_misreported |=
+                        matches!(item, Item::Value(_)) && state.known >> (own + 1) & 1 != 0;
+                    return Some("is refused");
+                }
                 (Kind::Change, Item::Nothing | Item::Claim(_)) => {
                     // The claim may be that of a copy, which would bring the old value.
                     state.ops[number].refused |= bit;
@@ -338,18 +448,31 @@ impl Design<'_> {
         let readable = reached & !state.pending;
         let holder = members(readable).find(|server| matches!(seen[*server], Item::Value(_)));
         let has_claim = members(readable).any(|server| matches!(seen[server], Item::Claim(_)));
+        let is_missing = seen == [Item::Nothing; SERVERS_MAX];
         if kind == Kind::Set {
             if op.missed >> op.leader & 1 != 0 {
                 op.leader = reached.trailing_zeros() as u8;
             }
             let followers = reached & !(1 << op.leader);
+            op.is_at_once = self.takes(Shortcut::SetStoresAtOnce) && op.missed == 0 && is_missing;
             return (Step::Claim, if op.waited == 0 { 0 } else { followers });
         }
         if std::mem::take(&mut op.has_outdated_reads) {
             return (Step::ReadAgain, reached);
         }
         match (kind, holder) {
-            (Kind::Delete, _) => (Step::Claim, reached),
+            (Kind::Delete, _) => {
+                state.is_misreported |=
+                    self.weather == Weather::Calm && holder.is_some() != state.current.is_some();
+                (
+                    Step::Claim,
+                    if op.waited == 0 {
+                        reached & !op.claimed
+                    } else {
+                        reached
+                    },
+                )
+            }
             (Kind::Add, Some(_)) => (Step::Release, reached),
             (_, Some(leader)) => {
                 op.leader = leader as u8;
@@ -359,7 +482,8 @@ impl Design<'_> {
             _ if readable == 0 || has_claim && self.has(Rule::YieldToClaims) => (Step::Release, reached),
             (Kind::Add, None) => {
                 op.leader = readable.trailing_zeros() as u8;
-                (Step::Claim, reached)
+                op.is_at_once = self.takes(Shortcut::AddStoresAtOnce) && op.missed == 0;
+                (Step::Claim, reached & !op.claimed)
             }
             _ => (Step::Release, reached),
         }
@@ -373,20 +497,45 @@ impl Design<'_> {
             let (reached, leader) = (self.all() & !op.missed, 1 << op.leader);
             let only_if = |is_so: bool, servers: u8| if is_so { servers } else { 0 };
             let has_run = op.value.is_some() && op.source == 0;
+            let is_reserved =
+                op.claimed == self.all() && op.waited | state.pending == 0 && !op.has_outdated_reads;
             let next = match op.step {
-                Step::Take | Step::ReadAgain => self.decide(state, number),
+                // It begins again. The router keeps some of its leases meanwhile, which only rules schedules out.
+                Step::Reserve if !is_reserved => {
+                    for turn in &mut state.turns {
+                        turn.take_if(|owner| *owner == number as u8);
+                    }
+                    state.ops[number] = Op {
+                        has_begun: true,
+                        ..Op::default()
+                    };
+                    (Step::Unreserve, op.claimed)
+                }
+                Step::Unreserve => {
+                    state.ops[number] = Op::default();
+                    return;
+                }
+                Step::Take | Step::Reserve | Step::ReadAgain => self.decide(state, number),
                 Step::Claim => (Step::Announce, only_if(self.has(Rule::AnnounceFirst), op.missed)),
                 Step::Announce if kind == Kind::Delete => {
                     self.take_effect(state, None);
-                    (Step::AnnounceAgain, only_if(op.missed.count_ones() > 1, op.missed))
+                    let is_answered = self.takes(Shortcut::DeleteAnswersEarly) && op.missed == 0;
+                    state.replaced |= only_if(is_answered, op.knew);
+                    (
+                        Step::AnnounceAgain,
+                        only_if(op.missed.count_ones() > 1, op.missed),
+                    )
                 }
-                Step::Announce => (Step::Run, leader),
+                Step::Announce => (Step::Run, leader | only_if(op.is_at_once, reached)),
                 Step::Run => (Step::ReadResult, only_if(kind == Kind::Change && has_run, leader)),
                 Step::ReadResult => {
                     let is_needed = self.has(Rule::AnnounceAgain) || op.missed & leader != 0;
                     (Step::AnnounceAgain, only_if(is_needed, op.missed))
                 }
-                Step::AnnounceAgain => (Step::Store, reached & (op.claimed | !leader)),
+                Step::AnnounceAgain => (
+                    Step::Store,
+                    only_if(!op.is_at_once, reached & (op.claimed | !leader)),
+                ),
                 Step::Store => (Step::Release, reached),
                 Step::Release if kind == Kind::Delete && op.missed != 0 && !self.has(Rule::DeleteOnce) => {
                     (Step::Clean, reached)
@@ -395,7 +544,10 @@ impl Design<'_> {
                     let has_written = op.claimed != 0 || op.value.is_some();
                     let disturbed = op.foreign | only_if(op.has_lost_turn && has_written, reached & !leader);
                     let disturbed = disturbed | only_if(op.has_lost_turn, op.refused);
-                    (Step::Clean, only_if(self.has(Rule::DeleteWhereDisturbed), disturbed))
+                    (
+                        Step::Clean,
+                        only_if(self.has(Rule::DeleteWhereDisturbed), disturbed),
+                    )
                 }
                 _ => {
                     // A copy may then have come from a missed server, so the client gets an error.
@@ -409,10 +561,18 @@ impl Design<'_> {
             let op = &mut state.ops[number];
             (op.step, op.todo) = next;
             // States that differ only in what no later step reads count as one.
-            if !matches!(op.step, Step::Take | Step::ReadAgain | Step::Claim) {
-                let has_base = kind == Kind::Change && !matches!(op.step, Step::Store | Step::Release | Step::Clean);
+            op.asked = 0;
+            if !op.step.is_survey() && (op.step != Step::Claim || kind != Kind::Change) {
+                let has_base =
+                    kind == Kind::Change && !matches!(op.step, Step::Store | Step::Release | Step::Clean);
                 let base = |server| has_base && server == usize::from(op.leader);
-                op.seen = std::array::from_fn(|server| if base(server) { op.seen[server] } else { Item::Nothing });
+                op.seen = std::array::from_fn(|server| {
+                    if base(server) {
+                        op.seen[server]
+                    } else {
+                        Item::Nothing
+                    }
+                });
                 (op.waited, op.has_outdated_reads) = (0, false);
                 op.trusted &= only_if(has_base, op.trusted);
             }
@@ -426,30 +586,48 @@ impl Design<'_> {
                 has_begun: true,
                 todo: self.all(),
                 leader: self.unreachable_for(number),
-                knew: if self.weather == Weather::Storm { state.known } else { 0 },
+                knew: if self.weather == Weather::Storm {
+                    state.known
+                } else {
+                    0
+                },
                 ..Op::default()
             };
+            if self.mix[number] == Kind::Add {
+                let mut reserving = begun.clone();
+                reserving.ops[number].step = Step::Reserve;
+                self.go_on(&reserving, number, found);
+            }
             if self.mix[number] == Kind::Set {
                 let mut contested = begun.clone();
                 contested.ops[number].waited = self.all();
                 found.push(((Some(number), Step::Take, "expects rivals", 0), contested));
             }
         }
+        self.go_on(&begun, number, found);
+    }
+
+    fn go_on(&self, begun: &State, number: usize, found: &mut Vec<(Event, State)>) {
         let op = begun.ops[number];
+        let is_hasty = (0..self.servers).any(|server| self.hides_early(number, &op, server));
         for server in members(op.todo) {
             let mut after = begun.clone();
             let what = match self.write_at(&mut after, number, server) {
                 Some(what) => what,
                 // The claim of a set follows its request for the turn, whatever the answer is.
-                None if self.mix[number] == Kind::Set && op.waited >> server & 1 == 0 => {
+                None if is_hasty && op.waited >> server & 1 == 0 => {
                     after = begun.clone();
                     after.ops[number].waited |= 1 << server;
-                    if server != usize::from(op.leader) {
+                    self.read(&mut after, number, server);
+                    if self.hides_early(number, &op, server) {
                         after.items[server] = Item::Claim(number as u8);
                     }
                     // It keeps only the turns before the one that it waits for.
                     for later in server..self.servers {
-                        if after.turns[later].take_if(|owner| *owner == number as u8).is_some() {
+                        if after.turns[later]
+                            .take_if(|owner| *owner == number as u8)
+                            .is_some()
+                        {
                             after.ops[number].todo |= 1 << later;
                             after.ops[number].waited |= 1 << later;
                         }
@@ -505,6 +683,13 @@ impl Design<'_> {
     }
 
     fn faults(&self, state: &State, found: &mut Vec<(Event, State)>) {
+        if self.weather == Weather::Crash && state.ops[0] != Op::default() && state.ops[0].step != Step::Ended
+        {
+            let mut after = state.clone();
+            (after.ops[0], after.has_crashed) = (Op::default(), true);
+            after.ops[0].step = Step::Ended;
+            found.push(((None, Step::Ended, "the router dies", 0), after));
+        }
         for server in members(self.all() & !state.dead) {
             let mut happen = |what, change: &dyn Fn(&mut State)| {
                 let mut after = state.clone();
@@ -513,13 +698,17 @@ impl Design<'_> {
             };
             let is_evicted = match state.items[server] {
                 Item::Nothing => false,
-                Item::Claim(_) => self.weather == Weather::Storm,
+                Item::Claim(owner) => self.weather == Weather::Storm || state.has_crashed && owner == 0,
                 Item::Value(_) => matches!(self.weather, Weather::Evictions | Weather::Storm),
             };
             if is_evicted {
-                happen("the item is evicted", &|state| state.items[server] = Item::Nothing);
+                happen("the item is evicted", &|state| {
+                    state.items[server] = Item::Nothing
+                });
             }
-            if self.weather == Weather::Storm && state.turns[server].is_some() {
+            if state.turns[server]
+                .is_some_and(|owner| self.weather == Weather::Storm || state.has_crashed && owner == 0)
+            {
                 happen("the turn expires", &|state| state.turns[server] = None);
             }
             if self.weather == Weather::Death && server == 0 {
@@ -535,29 +724,35 @@ impl Design<'_> {
     }
 
     /// All that may happen next, and what it is called.
-    fn successors(&self, state: &State) -> Vec<(Event, State)> {
-        let mut found = Vec::new();
-        self.faults(state, &mut found);
+    fn successors(&self, state: &State, found: &mut Vec<(Event, State)>) {
+        self.faults(state, found);
         for (number, kind) in self.mix.iter().enumerate() {
             match kind {
                 _ if state.ops[number].step == Step::Ended => {}
-                Kind::Copy => self.copy(state, number, &mut found),
-                _ => self.write(state, number, &mut found),
+                Kind::Copy => self.copy(state, number, found),
+                _ => self.write(state, number, found),
             }
         }
-        found
     }
 
     /// What is wrong with a state.
     fn judge(&self, state: &State) -> Option<&'static str> {
         let held = state.readable_values();
-        let has_ended = state.ops[..self.mix.len()].iter().all(|op| op.step == Step::Ended);
-        let may_lose = matches!(self.weather, Weather::Evictions | Weather::Storm);
+        let has_ended = state.ops[..self.mix.len()]
+            .iter()
+            .all(|op| op.step == Step::Ended);
+        // A delete whose router has died may count as done at any later time.
+        let may_be_deleted = state.has_crashed && self.mix[0] == Kind::Delete;
+        let may_lose = matches!(self.weather, Weather::Evictions | Weather::Storm) || may_be_deleted;
         let wrongs = [
             ("STALE", held & state.replaced != 0),
             ("SPLIT", has_ended && held.count_ones() > 1),
             ("TWICE", state.is_given_twice),
-            ("LOST", has_ended && held == 0 && state.current.is_some() && !may_lose),
+            ("WRONG", state.is_misreported),
+            (
+                "LOST",
+                has_ended && held == 0 && state.current.is_some() && !may_lose,
+            ),
         ];
         wrongs.into_iter().find_map(|(name, is_so)| is_so.then_some(name))
     }
@@ -566,7 +761,7 @@ impl Design<'_> {
     fn explore(&self) -> (usize, Option<(&'static str, Vec<String>)>) {
         let first = State {
             items: std::array::from_fn(|server| match server < self.servers {
-                true => Item::Value(0),
+                true => self.first.map_or(Item::Nothing, Item::Value),
                 false => Item::Nothing,
             }),
             turns: [None; SERVERS_MAX],
@@ -575,10 +770,14 @@ impl Design<'_> {
             dead: 0,
             known: 1,
             replaced: 0,
-            current: Some(0),
+            current: self.first,
             is_given_twice: false,
+            is_misreported: false,
+            has_crashed: false,
         };
-        let mut seen = HashSet::<_, BuildHasherDefault<Fnv>>::from_iter([first.clone()]);
+        let hasher = BuildHasherDefault::<Fingerprint>::default();
+        let (mut seen, mut found) = (HashSet::with_hasher(hasher.clone()), Vec::new());
+        seen.insert(hasher.hash_one(&first));
         // For each state in the order of the search: the one before it, and the event between them.
         let mut ways: Vec<Option<(usize, Event)>> = vec![None];
         let mut queue = VecDeque::from([(0, first)]);
@@ -586,15 +785,19 @@ impl Design<'_> {
             if let Some(wrong) = self.judge(&state) {
                 let way = std::iter::successors(ways[number], |(before, _)| ways[*before]);
                 let mut story = Vec::from_iter(way.map(|(_, event)| self.tell(event)));
-                story.push(format!("{:?}, {:?}", self.weather, self.mix));
+                story.push(format!(
+                    "{:?}, {:?}, first value {:?}",
+                    self.weather, self.mix, self.first
+                ));
                 story.reverse();
                 return (seen.len(), Some((wrong, story)));
             }
-            for (event, mut after) in self.successors(&state) {
+            self.successors(&state, &mut found);
+            for (event, mut after) in found.drain(..) {
                 if self.weather == Weather::Storm {
                     after.known |= after.readable_values();
                 }
-                if seen.insert(after.clone()) {
+                if seen.insert(hasher.hash_one(&after)) {
                     queue.push_back((ways.len(), after));
                     ways.push(Some((number, event)));
                 }
@@ -631,55 +834,76 @@ fn main() {
         let at = args.iter().position(|arg| arg == name);
         at.map_or(default, |at| args[at + 1].parse().expect("a number"))
     };
-    let (mixes, servers) = (mixes(number("--ops", OPS_MAX).min(OPS_MAX)), number("--servers", 2));
+    let (mixes, servers) = (
+        mixes(number("--ops", OPS_MAX).min(OPS_MAX)),
+        number("--servers", 2),
+    );
     assert!((2..=SERVERS_MAX).contains(&servers), "--servers is 2 or 3");
     let weathers = [
         Weather::Calm,
         Weather::Evictions,
         Weather::Partition,
         Weather::Death,
+        Weather::Crash,
         Weather::Storm,
     ];
     let mut failed = false;
-    for without in [
-        None,
-        Some(Rule::TakeTurns),
-        Some(Rule::ClaimFirst),
-        Some(Rule::AnnounceFirst),
-        Some(Rule::AnnounceAgain),
-        Some(Rule::DeleteOnce),
-        Some(Rule::YieldToClaims),
-        Some(Rule::FinishAtFollowers),
-        Some(Rule::DeleteWhereDisturbed),
-        Some(Rule::CopyAsksSource),
-    ] {
+    let rules = [
+        Rule::TakeTurns,
+        Rule::ClaimFirst,
+        Rule::AnnounceFirst,
+        Rule::AnnounceAgain,
+        Rule::DeleteOnce,
+        Rule::YieldToClaims,
+        Rule::FinishAtFollowers,
+        Rule::DeleteWhereDisturbed,
+        Rule::CopyAsksSource,
+    ];
+    let shortcuts = [
+        Shortcut::DeleteHidesEarly,
+        Shortcut::DeleteHidesEarlyAndRereads,
+        Shortcut::DeleteAnswersEarly,
+        Shortcut::AddStoresAtOnce,
+        Shortcut::SetStoresAtOnce,
+    ];
+    let mut designs = vec![("all rules".to_owned(), None, None)];
+    designs.extend(rules.map(|rule| (format!("without {rule:?}"), Some(rule), None)));
+    designs.extend(shortcuts.map(|shortcut| (format!("with {shortcut:?}"), None, Some(shortcut))));
+    for (name, without, shortcut) in designs {
         let mut states = 0;
-        let mut runs = mixes.iter().flat_map(|mix| weathers.map(|weather| (mix, weather)));
-        let wrong = runs.find_map(|(mix, weather)| {
+        let runs = mixes
+            .iter()
+            .flat_map(|mix| weathers.map(|weather| (mix, weather)));
+        let mut runs = runs.flat_map(|run| [(run, Some(0)), (run, None)]);
+        let wrong = runs.find_map(|((mix, weather), first)| {
             // Three writes in a storm have too many states.
             let writes = mix.iter().filter(|kind| **kind != Kind::Copy).count();
             let is_ordered = mix.is_sorted_by_key(|kind| *kind as u8);
             match weather {
                 Weather::Storm if writes > 2 => return None,
                 Weather::Calm | Weather::Evictions | Weather::Death if !is_ordered => return None,
+                // Only an add needs a missing key at the start, and evictions lead there anyway.
+                Weather::Evictions | Weather::Storm if first.is_none() => return None,
+                _ if first.is_none() && !mix.contains(&Kind::Add) => return None,
                 _ => {}
             }
             let design = Design {
                 servers,
                 weather,
                 without,
+                shortcut,
                 mix,
+                first,
             };
             let (more, wrong) = design.explore();
             states += more;
             wrong
         });
-        let name = without.map_or("all rules".to_owned(), |rule| format!("without {rule:?}"));
         let outcome = wrong.as_ref().map_or("holds", |(wrong, _)| wrong);
-        let is_expected = wrong.is_some() == without.is_some();
+        let is_expected = wrong.is_some() == (without.is_some() || shortcut.is_some());
         failed |= !is_expected;
         println!(
-            "{name:<30} {outcome:<6} {states:>9} states{}",
+            "{name:<32} {outcome:<6} {states:>9} states{}",
             if is_expected { "" } else { "  NOT AS EXPECTED" }
         );
         if let Some((_, story)) = wrong.filter(|_| args.contains(&"--trace".to_owned())) {
