@@ -83,11 +83,59 @@ fn requests_take_the_round_trips_that_the_manual_names() {
     ];
     let expected = [
         "miss 1, set 1, hit 1, incr 1, 20 incr 1, delete 1, add 1, 50 misses 1",
-        "miss 2, set 3, hit 1, incr 4, 20 incr 8, delete 3, add 5, 50 misses 2",
+        "miss 2, set 3, hit 1, incr 4, 20 incr 8, delete 3, add 4, 50 misses 2",
         "miss 2, set 3, hit 1, incr 1, 20 incr 1, delete 2, add 2, 50 misses 2",
-        "miss 3, set 5, hit 1, incr 4, 20 incr 8, delete 4, add 6, 50 misses 3",
+        "miss 3, set 5, hit 1, incr 4, 20 incr 8, delete 4, add 5, 50 misses 3",
     ];
     assert_eq!(found, expected);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_lock_that_was_just_released_is_taken_in_four_round_trips_at_any_router() {
+    in_cluster(cluster(2, 2), async |world| {
+        (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP)));
+        let mut talks = [Talk::with(&world, 0).await, Talk::with(&world, 1).await];
+        for (number, router) in [0, 1, 0, 0, 1, 1, 0].into_iter().enumerate() {
+            let (reply, took) = talks[router].ask("add lock 0 60 1~1~", 1).await;
+            assert_eq!(reply, ["STORED"]);
+            // The first write of a connection also asks for the server's version.
+            assert!(number < 2 || took < 5 * ROUND_TRIP, "add {number}: {took:?}");
+            assert_eq!(
+                talks[1 - router].ask("add lock 0 60 1~2~", 1).await.0,
+                ["NOT_STORED"]
+            );
+            assert_eq!(talks[router].ask("delete lock~", 1).await.0, ["DELETED"]);
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn one_of_several_routers_gets_a_lock_and_none_waits_for_a_placeholder() {
+    in_cluster(cluster(3, 2), async |world| {
+        (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP)));
+        for lock in 0..24 {
+            let mut clients = JoinSet::new();
+            for router in 0..3 {
+                let mut talk = Talk::with(&world, router).await;
+                // The later ones arrive in each step of the first.
+                let delay = ROUND_TRIP / 8 * lock * u32::try_from(router).unwrap();
+                clients.spawn_local(async move {
+                    sleep(delay).await;
+                    talk.ask(&format!("add lock:{lock} 0 60 1~1~"), 1).await
+                });
+            }
+            let mut results = clients.join_all().await;
+            results.sort();
+            let replies = Vec::from_iter(results.iter().map(|(reply, _)| &reply[0]));
+            assert_eq!(replies, ["NOT_STORED", "NOT_STORED", "STORED"], "{lock}");
+            assert!(
+                results.iter().all(|(_, took)| *took < 25 * ROUND_TRIP),
+                "{results:?}"
+            );
+        }
+    });
 }
 
 #[test]

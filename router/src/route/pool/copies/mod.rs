@@ -11,6 +11,7 @@
 //! | `turn` | the right to write a key, which one router has at a time |
 //! | `line`, `rivals` | the order in which routers get the turn of a contested key |
 //! | `survey`, `claims`, `write` | the steps of every write |
+//! | `reserve` | the first two steps of an `add` in one round trip |
 //! | `effect` | finds the result of a command whose leader has failed |
 //! | `writes` | lets a router's writes of one key share a turn |
 //! | `at_once` | the markers of late stores |
@@ -38,6 +39,7 @@ mod survey;
 mod waiting_gets;
 
 mod read;
+mod reserve;
 
 mod write;
 

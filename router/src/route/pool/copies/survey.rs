@@ -46,7 +46,7 @@ pub(super) struct Survey<'m> {
     pub held: Held,
     /// The leader's value, if a command needs it.
     pub value: Option<Value>,
-    /// The followers that a set has claimed together with its request for the turn.
+    /// The replicas that got a placeholder together with the request for the lease.
     pub claimed: Option<Vec<Claimed<'m>>>,
     /// When the router sent the requests that got it the turn.
     pub began: Micros,

@@ -172,6 +172,69 @@ fn an_add_for_a_held_lock_takes_no_turn() {
 }
 
 #[test]
+fn an_add_of_a_missing_key_sends_its_placeholders_with_its_lease() {
+    assert_eq!(
+        cluster(["-"; 3])
+            .play("add k 0 0 1~x~")
+            .split(" | a: cas k")
+            .next(),
+        Some(&*format!("a: read | {TAKE} | a: claim | b: claim | z: claim"))
+    );
+}
+
+#[test]
+fn an_add_reads_first_if_a_replica_is_unwell_or_being_written() {
+    let (behind, mut written) = (cluster(["-"; 3]), cluster(["-"; 3]));
+    behind.tree.add_pending_delete("z", "k");
+    written.nodes.ask("a", CLAIM);
+    for mut cluster in [behind, written] {
+        let story = cluster.play("add k 0 0 1~x~");
+        assert!(
+            story.starts_with(&format!("a: read | {TAKE} | a: read")),
+            "{story}"
+        );
+    }
+}
+
+#[test]
+fn an_add_without_the_lease_leaves_no_placeholder_and_replaces_no_item() {
+    for values in [["-"; 3], ["-", "-", "1"]] {
+        let mut cluster = cluster(values);
+        cluster.nodes.always("b", "ms hearth.turn.", "NS~");
+        let story = cluster.play("add k 0 0 1~x~");
+        assert_eq!(story.matches("a: claim").count(), 1, "{story}");
+        assert!(story.contains("=> SERVER_ERROR other writes"), "{story}");
+        assert_eq!(cluster.values(), values, "{story}");
+    }
+}
+
+#[test]
+fn an_add_outlasts_any_replica_that_fails_at_its_placeholder() {
+    for (place, server) in ROLES.into_iter().enumerate() {
+        for fault in [Then::Dies, Then::DiesAfterIt] {
+            let mut cluster = cluster(["-"; 3]);
+            cluster.nodes.when(server, "ms k 0", fault);
+            let story = cluster.play("add k 0 0 1~x~");
+            let (before, _) = story.split_once(": cas k").expect(&story);
+            assert!(before.contains(&format!("{server} is owed k")), "{story}");
+            assert!(story.contains("=> STORED~"), "{story}");
+            let mut others = cluster.values().to_vec();
+            others.remove(place);
+            assert_eq!(others, ["x"; 2], "{story}");
+        }
+    }
+}
+
+#[test]
+fn an_add_reads_again_after_a_pending_delete_has_come_between() {
+    let mut cluster = cluster(["-"; 3]);
+    cluster.nodes.when("z", "ms k 0", Then::Announced("a"));
+    let story = cluster.play("add k 0 0 1~x~");
+    assert!(story.contains("b: read") && story.contains("b: cas k"), "{story}");
+    assert!(story.contains("=> STORED~"), "{story}");
+}
+
+#[test]
 fn a_refused_write_gives_the_item_to_the_owners_that_lack_it() {
     for (line, reply) in [
         ("add k 0 0 1~x~", "NOT_STORED~"),
@@ -391,6 +454,7 @@ fn a_busy_server_keeps_the_only_copy() {
         ("incr k 1~", "mg k", "6"),
         ("incr k 1~", "incr", "5"),
         ("add k 0 0 1~0~", "ms hearth.turn.", "5"),
+        ("add k 0 0 1~0~", "ms k 0", "5"),
         ("touch k 60~", "mg k", "5"),
     ] {
         let mut cluster = cluster(["-", "5", "-"]);
@@ -471,15 +535,15 @@ fn what_a_router_without_turns_puts_in_the_place_of_a_claim_is_replaced() {
 
 #[test]
 fn a_write_replaces_no_item_that_a_router_without_turns_has_just_added() {
-    for (values, line, reply, value) in [
-        (["-"; 3], "add k 0 0 1~x~", "NOT_STORED~", "7"),
-        (["-"; 3], "ma k N30 J9 v~", "VA 1~8~", "8"),
-        (["-", "1", "1"], "incr k 1~", "8~", "8"),
+    for (values, line, before, reply, value) in [
+        (["-"; 3], "add k 0 0 1~x~", "ms hearth.turn.", "NOT_STORED~", "7"),
+        (["-"; 3], "ma k N30 J9 v~", "mg k", "VA 1~8~", "8"),
+        (["-", "1", "1"], "incr k 1~", "mg k", "8~", "8"),
     ] {
         let mut cluster = cluster(values);
         cluster
             .nodes
-            .when("z", "mg k", Then::Another("a", "add k 0 0 1~7~"));
+            .when("z", before, Then::Another("a", "add k 0 0 1~7~"));
         assert_eq!(cluster.reply(line), reply, "{line}");
         assert_eq!(cluster.values()[0], value, "{line}");
     }

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | one that the item refuses | ends after step 1. Owners that lack the item then get [a copy](super::restore) |
 //! | `set` | sends steps 1 and 2 together, unless other routers have lately wanted the turn |
+//! | `add` | [does so too](super::reserve) after its first read has missed, and claims the leader as well |
 //! | `delete` | claims the leader too, and has no step 3 |
 //! | `touch`, `gat` | go to all copies after step 1, because they change no value |
 //!
@@ -32,6 +33,7 @@ use super::line::Line;
 use super::member::{Member, Missed, copyable, may_have_done};
 use super::owners::Owners;
 use super::read::Start;
+use super::reserve::reserve;
 use super::rivals::Rivals;
 use super::survey::{Batch, Survey};
 use super::turn::Turn;
@@ -123,7 +125,13 @@ pub(super) async fn write<'m>(
     let (turn, line) = (Turn::of(request, cx), Line::of(request, rivals, cx));
     let work = async {
         let (mut missed, waits) = (Missed::default(), (&turn, &line, order.deadline));
-        let taken = Survey::take(owners, waits, (request, order.batch), &mut missed, cx).await;
+        let (requests, mut taken) = ((request, order.batch), None);
+        if order.purpose == Purpose::NewItem {
+            taken = reserve(owners, (&turn, &line), requests, &mut missed, cx).await;
+        }
+        if taken.is_none() {
+            taken = Survey::take(owners, waits, requests, &mut missed, cx).await;
+        }
         let Some((mut survey, batch)) = taken else {
             drop(turn.release(&missed));
             return None;
@@ -157,7 +165,7 @@ pub(super) async fn write<'m>(
             lacking: Vec::new(),
         };
         match order.purpose {
-            Purpose::Commands => write.run(&batch).await,
+            Purpose::Commands | Purpose::NewItem => write.run(&batch).await,
             Purpose::EqualCopies => {
                 write.prepare(Whom::Followers).await;
                 write
@@ -175,6 +183,8 @@ pub(super) async fn write<'m>(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Commands,
+    /// The same, and the first is an `add` whose key one replica has just lacked.
+    NewItem,
     /// The only request names the key. All followers get the leader's value.
     EqualCopies,
 }

@@ -75,9 +75,14 @@ impl Writes {
     }
 
     pub(super) async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        if let Some(refusal) = self.refusal_without_turn(request, cx).await {
+        let found = self.read_before_add(request, cx).await;
+        if let Some(refusal) = found.and_then(|held| held.refusal(request)) {
             return refusal;
         }
+        let mut purpose = match found {
+            Some(Held::Nothing) => Purpose::NewItem,
+            _ => Purpose::Commands,
+        };
         // A set that fails costs its item, so the wait begins again after a pause of the router.
         let arrived = cx.now();
         let deadline = || {
@@ -102,7 +107,7 @@ impl Writes {
             let order = Order {
                 request,
                 batch: &batch,
-                purpose: Purpose::Commands,
+                purpose: std::mem::replace(&mut purpose, Purpose::Commands),
                 deadline: deadline(),
             };
             let Some(Written {
@@ -153,10 +158,10 @@ impl Writes {
         )
     }
 
-    /// Refuses an `add` whose item a get would find at once. Clients that wait for a lock then do not delay its holder.
+    /// What a get would find at once. An item refuses the `add`, so clients that wait for a lock do not delay its holder.
     ///
     /// A follower can hold a marker that the leader never had, so only a turn decides about markers.
-    async fn refusal_without_turn(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Reply> {
+    async fn read_before_add(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Held> {
         if request.op != Op::Add || request.key.ends_with(MARKER_SUFFIX) {
             return None;
         }
@@ -168,9 +173,7 @@ impl Writes {
         let first = holders.find(|member| member.may_read(&request.key) && !member.has_failed.get())?;
         let held = Held::of(&first.ask(&Rc::new(request.describe()?), cx).await);
         first.has_failed.set(held.is_err());
-        held.ok()
-            .filter(|_| first.may_read(&request.key))?
-            .refusal(request)
+        held.ok().filter(|_| first.may_read(&request.key))
     }
 
     /// Gives all owners of the key the value of the first one that has it. Returns an error if that took too long.
