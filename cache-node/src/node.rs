@@ -27,7 +27,7 @@ use crate::latency::Latency;
 use crate::miss_reasons::MissReasons;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
-use crate::reuse::{Forecast, Period, Reuse};
+use crate::reuse::{Forecast, Misses, Period, Reuse};
 use crate::selections::Selections;
 use crate::store::{EvictionListener, Store, StoreConfig};
 use crate::tls::{Tls, TlsError};
@@ -358,6 +358,15 @@ impl Node {
             .map(|factor| (factor * memory + on_flash) / (memory + on_flash))
             .collect();
         self.reuse.forecast(period, &factors)
+    }
+
+    /// The misses of the last minutes, and those of an LRU cache with multiples of the memory limit beside the flash.
+    #[expect(clippy::cast_precision_loss, reason = "ratios")]
+    pub(crate) fn misses_lately(&self, factors: &[f64]) -> Option<Misses> {
+        let memory = self.memory_limit_bytes.load(Ordering::Relaxed).max(1) as f64;
+        let on_flash = self.flash.as_ref().map_or(0, |flash| flash.figures().used_bytes) as f64;
+        let factors = factors.iter().map(|factor| factor + on_flash / memory);
+        self.reuse.lately(&Vec::from_iter(factors))
     }
 
     /// Reloads certificates and users. If a file is invalid, its previous contents stay in effect.

@@ -326,6 +326,8 @@ fn whole_number(text: &str) -> Result<i64, String> {
 pub(crate) struct Additions {
     /// Whether jitter also shortens expiries that are Unix times (`--ttl-jitter-absolute`).
     pub(crate) jitters_unix_times: bool,
+    /// Whether the server is a part of `hearth serve`, so that all its clients are routers.
+    pub(crate) is_member: bool,
 }
 
 impl Settings {

@@ -54,7 +54,10 @@ impl Line {
             )),
             None => Ok(Self {
                 config: *config,
-                additions,
+                additions: Additions {
+                    is_member: true,
+                    ..additions
+                },
                 ignored,
             }),
         }

@@ -1,5 +1,6 @@
 //! Reads items: plain gets, get-and-touch, and `mg` with leases. The item is passed to a callback.
 
+use protocol::meta::Flags;
 use protocol::{Expiry, Exptime};
 
 use super::{Context, Found, Outcome, Status, assigned};
@@ -92,6 +93,17 @@ pub(crate) struct Lease<'a> {
     pub(crate) recache: Option<i64>,
     /// Whether `recache` is compared with the new expiry instead of the old one.
     pub(crate) recache_after_touch: bool,
+    pub(crate) flags: Flags<'a>,
+}
+
+impl Lease<'_> {
+    /// Whether these are the flags with which a router examines a replica, keeps it alive, or reads it for a repair.
+    #[cold]
+    pub(crate) fn is_routers_own(&self) -> bool {
+        let letters = self.flags.iter().map(|flag| flag.letter);
+        let letters = letters.filter(|letter| !matches!(letter, b'b' | b'u'));
+        matches!(&Vec::from_iter(letters)[..], b"f" | b"cfs" | b"cfst" | b"tfcv")
+    }
 }
 
 /// Reads an item for `mg` and passes it to `visit`, with whether this client won the lease. `visit` is not
@@ -130,7 +142,9 @@ pub(crate) fn lease(
         look => lease_with_update(cx, request, lookup, look.as_ref(), visit),
     };
     if outcome.status != Status::Deferred {
-        cx.sample(lookup, Touch::Get);
+        if cx.node.reuse.wants(lookup.hash) && !request.is_routers_own() {
+            cx.sample(lookup, Touch::Get);
+        }
         cx.count_reads(&[lookup]);
     }
     match outcome.status {

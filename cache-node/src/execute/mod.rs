@@ -154,6 +154,10 @@ impl Context<'_> {
 
     #[cold]
     fn record_sample(&self, lookup: Lookup<'_>, touch: Touch) {
+        // The routers' own items are no part of the clients' traffic.
+        if lookup.key.starts_with(b"hearth.") {
+            return;
+        }
         let held = self.store().get(lookup, self.at, Read::Peek, |item| {
             item.map(|item| Held {
                 bytes: item.size_bytes(),

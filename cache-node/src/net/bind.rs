@@ -55,6 +55,9 @@ pub(crate) fn bind(
     let mut node = Node::new(config, secrets, clock)?;
     node.listeners = listeners;
     node.additions = additions;
+    if additions.is_member {
+        node.reuse.begin_with_all_keys();
+    }
     let node = Arc::new(node);
     Ok(Bound {
         node,

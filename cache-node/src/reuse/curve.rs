@@ -95,6 +95,22 @@ impl Curve {
         }
     }
 
+    /// The gets whose reuse distance exceeds this many bytes.
+    pub(super) fn gets_beyond(&self, distance: f64) -> f64 {
+        let edge = position(distance);
+        let of_standing = |buckets: &[Bucket]| {
+            let farther: f32 = buckets[index(edge) + 1..].iter().map(|bucket| bucket.gets).sum();
+            f64::from(farther) + f64::from(buckets[index(edge)].gets) * (1.0 - edge.fract())
+        };
+        self.buckets.chunks(BUCKETS).map(of_standing).sum()
+    }
+
+    /// The misses that would have been hits with enough memory.
+    pub(super) fn avoidable_misses(&self) -> f64 {
+        let missed = self.buckets.iter().map(|bucket| bucket.gets - bucket.hits);
+        missed.map(f64::from).sum()
+    }
+
     /// Multiplies all counts by `kept`, so that old gets count less than new ones.
     pub(super) fn fade(&mut self, kept: f64) {
         self.gets *= kept;

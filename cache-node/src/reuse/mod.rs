@@ -11,6 +11,7 @@
 //! ```
 
 mod curve;
+mod lately;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,6 +20,8 @@ use key_kinds::Kinds;
 use parking_lot::Mutex;
 
 use self::curve::{Curve, Reread, Standing};
+use self::lately::Lately;
+pub(crate) use self::lately::Misses;
 use crate::store::Seconds;
 
 /// Maximum number of sampled keys. Each takes about 80 bytes, including its part of the tree.
@@ -31,6 +34,9 @@ const PLACES: usize = 2 * SAMPLES_MAX;
 const SHARE_MIN: u32 = 16;
 const SHARE_MAX: u32 = 256;
 const SAMPLE_BYTES: u64 = 4 << 20;
+/// A member begins with all keys, because a small or quiet cache has too few for a sample. Until it has reached the usual
+/// rate, it halves the rate whenever so many requests were sampled between two refreshes.
+const NOTES_PER_REFRESH_MAX: u32 = 30_000;
 /// Maximum number of prefixes with their own curve. New prefixes replace rare ones.
 const PREFIXES_MAX: usize = 16;
 /// Maximum length in bytes of a key prefix that gets its own hit rate curve.
@@ -79,6 +85,8 @@ struct Bound(AtomicU32);
 #[derive(Debug)]
 pub(crate) struct Reuse {
     bound: Bound,
+    /// The threshold for a store of this size, at which sampling costs next to nothing.
+    usual_bound: u32,
     sampled: Mutex<Sampled>,
 }
 
@@ -96,6 +104,9 @@ struct Sampled {
     hour: Window,
     /// The sampled gets of about the last minute, in two time windows: the current one and the previous one.
     minute: [Window; 2],
+    lately: Lately,
+    /// The requests that were sampled at the present rate since the last refresh.
+    notes: u32,
     kinds: Kinds,
     prefixes: Vec<(Box<[u8]>, Curve)>,
     refreshed_at: u64,
@@ -167,6 +178,7 @@ impl Reuse {
         let bound = u32::MAX / share.clamp(SHARE_MIN, SHARE_MAX);
         Self {
             bound: Bound(AtomicU32::new(if is_shown { bound } else { 0 })),
+            usual_bound: bound,
             sampled: Mutex::new(Sampled {
                 keys: HashMap::default(),
                 tree: Vec::new(),
@@ -175,6 +187,8 @@ impl Reuse {
                 pending: Curve::new(),
                 hour: Window::new(),
                 minute: [Window::new(), Window::new()],
+                lately: Lately::default(),
+                notes: 0,
                 kinds: Kinds::new(b':'),
                 prefixes: Vec::new(),
                 refreshed_at: 0,
@@ -187,6 +201,11 @@ impl Reuse {
     pub(crate) fn with_delimiter(mut self, delimiter: u8) -> Self {
         self.sampled.get_mut().kinds = Kinds::new(delimiter);
         self
+    }
+
+    /// Turns sampling on, and begins with all keys.
+    pub(crate) fn begin_with_all_keys(&mut self) {
+        *self.bound.0.get_mut() = u32::MAX;
     }
 
     /// Forgets a key whose item `was_removed` since the time of its last use. More memory would not bring that back.
@@ -243,9 +262,13 @@ impl Reuse {
             };
             sampled.keep(hash, tracked);
         }
-        if sampled.keys.len() > SAMPLES_MAX {
+        sampled.notes = sampled.notes.saturating_add(1);
+        let is_costly =
+            sampled.notes > NOTES_PER_REFRESH_MAX && self.bound.0.load(Ordering::Relaxed) > self.usual_bound;
+        if sampled.keys.len() > SAMPLES_MAX || is_costly {
             sampled.renumber(share);
-            if sampled.keys.len() > SAMPLES_MAX * 3 / 4 {
+            if sampled.keys.len() > SAMPLES_MAX * 3 / 4 || is_costly {
+                sampled.notes = 0;
                 let bound = self.bound.0.load(Ordering::Relaxed) / 2;
                 self.bound.0.store(bound, Ordering::Relaxed);
                 sampled.keys.retain(|hash, _| hash >> 32 < u64::from(bound));
@@ -271,6 +294,8 @@ impl Reuse {
             gets: gets as f64,
             hits: hits as f64,
         };
+        sampled.notes = 0;
+        sampled.lately.add(&new.curve, seconds);
         sampled.hour.add(&new);
         let [current, before] = &mut sampled.minute;
         let is_complete = current.seconds >= RECENT_SECONDS && current.curve.seen >= RECENT_GETS;
@@ -283,6 +308,12 @@ impl Reuse {
             sampled.hour.fade(0.5);
             sampled.prefixes.iter_mut().for_each(|(_, curve)| curve.fade(0.5));
         }
+    }
+
+    /// The misses of the last minutes, and those of an LRU cache with each multiple of the memory.
+    pub(crate) fn lately(&self, factors: &[f64]) -> Option<Misses> {
+        let sampled = self.sampled.lock();
+        sampled.lately.misses(sampled.capacity_bytes, factors)
     }
 
     /// Forgets all sampled keys, because a client has emptied the store.
@@ -540,6 +571,17 @@ mod tests {
         assert!(with_more_memory(&delete, None) < 0.01, "deleted");
         let by_prefix = |reuse: &Reuse, key| reuse.forget_if(key, |used| used == Seconds(1));
         assert!(with_more_memory(&by_prefix, None) < 0.01, "deleted by prefix");
+    }
+
+    #[test]
+    fn a_busy_member_returns_to_the_usual_sampling_rate() {
+        let mut reuse = Reuse::new(false, 64 << 20);
+        reuse.begin_with_all_keys();
+        assert!(reuse.wants(u64::MAX / 4 * 3));
+        for _ in 0..6 * super::NOTES_PER_REFRESH_MAX {
+            reuse.note(0, b"", Touch::Get, None, NOW);
+        }
+        assert!(reuse.wants(u64::MAX / 17) && !reuse.wants(u64::MAX / 15));
     }
 
     #[test]

@@ -75,6 +75,9 @@ fn write(node: &Node, mut lines: Lines<'_>) {
         .line("hearth_ghost_hits", store.ghost_hits)
         .line("hearth_protocol_errors", ever.protocol_errors)
         .line("hearth_protocol_closes", ever.protocol_closes);
+    if node.additions.is_member {
+        lines.line("hearth_member", 1);
+    }
     // Routers send selections only to a node that reports these.
     if node.takes_selections() {
         lines

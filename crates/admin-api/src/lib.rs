@@ -5,6 +5,7 @@
 //! text, and programs decide by the code.
 
 pub mod coordinator;
+pub mod forecast;
 pub mod key_text;
 pub mod keys;
 pub mod member;

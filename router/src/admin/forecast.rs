@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use serde_json::{Value, json};
 use service::charts::dashboard;
 
+use crate::route::pool::checked::PoolView;
+
 /// A server's reply to `stats forecast`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Answer {
@@ -25,6 +27,19 @@ pub(super) struct Estimate {
     pub(super) recent_misses: Curve,
     /// Miss curves by key prefix.
     prefixes: BTreeMap<String, Curve>,
+    pub(super) lately: Lately,
+}
+
+/// The misses per second of a server's last minutes. Older servers report none.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Lately {
+    /// The number of misses in its sample.
+    pub(super) sampled: f64,
+    pub(super) all: f64,
+    /// The misses of keys that are new, deleted or expired.
+    pub(super) unavoidable: f64,
+    /// The other misses that an LRU cache would have had.
+    pub(super) of_lru: Curve,
 }
 
 /// Misses per second as a function of memory size. The size is a factor: 1 is the current size.
@@ -54,30 +69,46 @@ impl Answer {
         let Some(gets_per_second) = stats.get("gets_per_second").and_then(|value| number(value)) else {
             return Self::NotYet;
         };
+        let or_zero = |name: &str| {
+            stats
+                .get(name)
+                .and_then(|value| number(value))
+                .unwrap_or_default()
+        };
         let mut estimate = Estimate {
             gets_per_second,
-            recent_gets_per_second: (stats.get("recent_gets_per_second"))
-                .and_then(|value| number(value))
-                .unwrap_or_default(),
+            recent_gets_per_second: or_zero("recent_gets_per_second"),
+            lately: Lately {
+                sampled: or_zero("sampled_misses"),
+                all: or_zero("sampled_misses_per_second"),
+                unavoidable: or_zero("unavoidable_misses_per_second"),
+                of_lru: Curve::default(),
+            },
             ..Estimate::default()
         };
         for (name, value) in stats {
             let mut words = name.splitn(3, ':');
-            if let Some(period @ ("misses_per_second" | "recent_misses_per_second")) = words.next()
+            if let Some(period @ ("misses_per_second" | "recent_misses_per_second" | "lru_misses_per_second")) =
+                words.next()
                 && let Some(memory) = words.next().and_then(number)
                 && let Some(misses) = number(value)
             {
                 let curve = match words.next() {
                     _ if period.starts_with("recent") => &mut estimate.recent_misses,
+                    _ if period.starts_with("lru") => &mut estimate.lately.of_lru,
                     None => &mut estimate.misses,
                     Some(prefix) => estimate.prefixes.entry(prefix.to_owned()).or_default(),
                 };
                 curve.0.push((memory, misses));
             }
         }
-        let curves = [&mut estimate.misses, &mut estimate.recent_misses]
-            .into_iter()
-            .chain(estimate.prefixes.values_mut());
+        let curves = [
+            &mut estimate.misses,
+            &mut estimate.recent_misses,
+            &mut estimate.lately.of_lru,
+        ]
+        .into_iter()
+        .chain(estimate.prefixes.values_mut());
         curves.for_each(|curve| curve.0.sort_by(|one, other| one.0.total_cmp(&other.0)));
         Self::Estimate(estimate)
     }
@@ -90,6 +121,32 @@ pub(super) enum Keys {
     Divided,
     /// The pool is replicated, so its capacity is the memory of one server.
     Copied,
+}
+
+impl Keys {
+    pub(super) const fn of(view: &PoolView) -> Self {
+        match view.topology {
+            Some(_) => Self::Divided,
+            None => Self::Copied,
+        }
+    }
+}
+
+/// Turns an estimate of [`of_pool`] into that of the clients. `hit_rate` gives theirs for a multiple of the memory, and
+/// each prefix keeps its share of the misses.
+pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, hit_rate: impl Fn(f64) -> f64) {
+    let number = |value: &Value| value.as_f64().unwrap_or(0.0);
+    for column in 0..memory["limits_bytes"].as_array().map_or(0, Vec::len) {
+        let rate = hit_rate(number(&memory["limits_bytes"][column]) / number(&memory["limit_bytes"]));
+        let misses = (1.0 - rate) * gets_per_second;
+        let share = misses / number(&memory["misses_per_second"][column]).max(f64::EPSILON);
+        (memory["hit_rates"][column], memory["misses_per_second"][column]) = (json!(rate), json!(misses));
+        for prefix in memory["prefixes"].as_array_mut().into_iter().flatten() {
+            let of_prefix = &mut prefix["misses_per_second"][column];
+            *of_prefix = json!(number(of_prefix) * share);
+        }
+    }
+    memory["is_of_clients"] = json!(true);
 }
 
 /// Combines the memory limits and `stats forecast` replies of a pool's servers into one estimate for the

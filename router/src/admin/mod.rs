@@ -22,6 +22,7 @@ pub(crate) mod member;
 mod misses;
 mod new_address;
 mod obstacles;
+mod outlook;
 mod overload;
 mod page;
 mod peers;
@@ -126,6 +127,8 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/cluster/history", get(page::routers::history))
         .route("/misses", get(page::routers::own_misses))
         .route("/cluster/misses", get(page::routers::misses))
+        .route("/forecast", get(outlook::own))
+        .route("/cluster/forecast", get(outlook::of_cluster))
         .route("/checks", get(checks::of_router))
         .route("/cluster/checks", get(checks::of_cluster))
         .route("/status", get(page::status))
@@ -180,7 +183,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 46] = [
+const PATHS: [&str; 48] = [
     "/",
     "/history",
     "/history/step",
@@ -192,6 +195,8 @@ const PATHS: [&str; 46] = [
     "/cluster/history",
     "/misses",
     "/cluster/misses",
+    "/forecast",
+    "/cluster/forecast",
     "/checks",
     "/cluster/checks",
     "/status",

@@ -35,12 +35,16 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
             .iter()
             .find(|flag| matches!(flag.letter, b'T' | b'R'))
             .is_some_and(|first| first.letter == b'T'),
+        flags: request.flags,
     };
     let before = out.len();
     let outcome = execute::lease(cx, &lease, |item, has_won| {
         hit(cx, out, request, Some(item), 0, has_won);
     });
-    report(cx, lease.key, || Action::Get, &outcome);
+    // A recording of a member would take its routers' own reads for hits of clients.
+    if cx.node.is_observed() && !(cx.node.additions.is_member && lease.is_routers_own()) {
+        report(cx, lease.key, || Action::Get, &outcome);
+    }
     match outcome.status {
         // The `N` flag created the item on a miss. If the request also has `T`, the later of the two flags sets
         // the reported TTL.

@@ -57,6 +57,7 @@ pub(crate) async fn status(
 ) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
     let mut document = describe(&admin.shared, &recorder);
+    super::outlook::add_to_status(&admin, &recorder, &mut document["pools"]).await;
     Mask(sees, &admin.shared).keys(&mut document["hot_keys"], "key");
     document["change"] = json!(super::change::describe_change(&admin));
     if document["change"]["phase"] == "pull" {
@@ -178,10 +179,6 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
         })
         .collect();
     let hash = view.hash_name().unwrap_or_else(|| "on every server".to_owned());
-    let keys = match view.topology {
-        Some(_) => Keys::Divided,
-        None => Keys::Copied,
-    };
     let names = view.pool.servers.iter().map(|server| server.name.as_str());
     let leaving = super::change::leaving(shared, view).into_iter().map(|(old, _)| {
         json!({"name": old.name, "address": old.address, "state": shared.registry.state(&old.name).name()})
@@ -192,7 +189,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
         "hash": hash,
         "zones": stats::zones::Traffic::of(view, &shared.config.load(), &shared.registry),
         "servers": servers,
-        "memory": forecast::of_pool(&recorder.estimates(names), keys),
+        "memory": forecast::of_pool(&recorder.estimates(names), Keys::of(view)),
     })
 }
 

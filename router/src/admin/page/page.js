@@ -174,12 +174,12 @@ const memoryOf = ({ name, memory, servers }) => {
     return card;
   }
   if (memory.missing) {
-    card.append(make("p", memory.missing === "not_yet" ? MEMORY_UNKNOWN : "Stock memcached cannot estimate this. Run “hearth forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
+    card.append(make("p", memory.missing === "not_yet" ? (memory.why ? `There is no estimate, because ${memory.why}.` : MEMORY_UNKNOWN) : "Stock memcached cannot estimate this. Run “hearth forecast --servers A,B,C” to estimate it from the traffic.", "dim"));
     return card;
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
   card.appendChild(make("div", null, "scroll")).append(memoryTable(memory, memory.limit_bytes));
-  card.append(make("p", MEMORY_NOTE, "dim"));
+  card.append(make("p", memory.is_of_clients ? "“Now” is what all clients have counted. The rest is an estimate from the last minutes, usually right within 3 points. “hearth forecast” adds other machines and replicas." : MEMORY_NOTE, "dim"));
   return card;
 };
 

@@ -62,7 +62,7 @@ pub(super) struct ServerMemory {
     pub(super) items: u64,
     /// A time, the server's evictions up to then, and their rate before.
     evictions: (u64, u64),
-    evictions_per_second: f64,
+    pub(super) evictions_per_second: f64,
     /// The time of the last forecast, the server's gets and misses up to then, and their rates before.
     gets: (u64, u64, u64),
     traffic: Traffic,
@@ -84,6 +84,7 @@ pub(crate) struct Recorder {
     estimates: Mutex<HashMap<String, forecast::Answer>>,
     /// The number of servers that each sharded pool needs.
     needed: Mutex<HashMap<String, Needed>>,
+    pub(super) outlook: super::outlook::Outlook,
 }
 
 /// The counters of all chart subjects at the previous sample.
@@ -139,6 +140,7 @@ impl Recorder {
             reports: Mutex::default(),
             estimates: Mutex::default(),
             needed: Mutex::default(),
+            outlook: super::outlook::Outlook::default(),
         });
         let at_start = Reading {
             at: shared.settings.started,
@@ -269,6 +271,7 @@ async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
             recorder.sample(&shared, now, &mut before);
+            recorder.outlook.take_reading(&shared);
             shared.registry.by_prefix.lock().learn();
         }
         let mark = recorder.history.lock().mark_ids().last();

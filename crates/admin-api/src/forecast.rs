@@ -1,0 +1,113 @@
+//! What a pool's clients get now, and what they would get from other layouts.
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /cluster/forecast`
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Forecast {
+    pub pools: Vec<Pool>,
+}
+
+/// The figures of one pool. Reads are those of the clients of all routers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Pool {
+    pub name: String,
+    /// Each as `NAME=HOST:PORT`.
+    pub servers: Vec<String>,
+    pub copies: usize,
+    /// Why the pool has no figures, as a fragment that names the cause.
+    pub missing: Option<String>,
+    /// The memory limit of the smallest server.
+    pub memory_bytes: u64,
+    /// The size of all items, with their replicas.
+    pub item_bytes: u64,
+    /// The keys that have an item on any server.
+    pub items: f64,
+    pub reads_per_second: f64,
+    pub hit_rate: f64,
+    /// The evictions of all servers, divided by the replication factor.
+    pub evictions_per_second: f64,
+    /// The share of the reads that go to the busiest server first.
+    pub busiest: f64,
+    /// Empty if the servers' samples give no estimate. `no_rows` then says why.
+    pub rows: Vec<Row>,
+    pub no_rows: Option<String>,
+    /// Pairs of a multiple of the memory and its hit rate, in ascending order.
+    pub by_memory: Vec<(f64, f64)>,
+}
+
+/// The hit rate after a change, once the cache has settled.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Row {
+    pub change: Change,
+    pub hit_rate: f64,
+}
+
+/// How a layout differs from the present one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Change {
+    Now,
+    /// The first minutes without one machine.
+    MachineDown,
+    MachineFewer,
+    MachineMore,
+    HalfTheMemory,
+    TwiceTheMemory,
+    ReplicaFewer,
+    ReplicaMore,
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// The machines of a pool, the multiple of their present memory, and the replication factor.
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[non_exhaustive]
+pub struct Layout {
+    pub machines: usize,
+    pub memory: f64,
+    pub copies: usize,
+}
+
+impl Change {
+    /// The rows of a forecast, in their order.
+    pub const ALL: [Self; 8] = [
+        Self::Now,
+        Self::MachineDown,
+        Self::MachineFewer,
+        Self::MachineMore,
+        Self::HalfTheMemory,
+        Self::TwiceTheMemory,
+        Self::ReplicaFewer,
+        Self::ReplicaMore,
+    ];
+
+    /// The layout that this change gives a pool of `machines` and `copies`. `None` if there is no such layout.
+    #[must_use]
+    pub fn layout(self, machines: usize, copies: usize) -> Option<Layout> {
+        let fewer = machines.checked_sub(1)?;
+        let (machines, memory, copies) = match self {
+            Self::Now | Self::MachineDown => (machines, 1.0, copies),
+            Self::MachineFewer => (fewer, 1.0, copies.min(fewer)),
+            Self::MachineMore => (machines + 1, 1.0, copies),
+            Self::HalfTheMemory => (machines, 0.5, copies),
+            Self::TwiceTheMemory => (machines, 2.0, copies),
+            Self::ReplicaFewer => (machines, 1.0, copies.checked_sub(1)?),
+            Self::ReplicaMore => (machines, 1.0, copies + 1),
+            Self::Other => return None,
+        };
+        (1..=machines).contains(&copies).then_some(Layout {
+            machines,
+            memory,
+            copies,
+        })
+    }
+}

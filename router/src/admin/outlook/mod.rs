@@ -1,0 +1,329 @@
+//! What the clients of a pool would get from other layouts: `GET /cluster/forecast`, and the dashboard's estimate for
+//! members and for replicas. Routers and servers are asked only while somebody looks.
+
+mod keys;
+mod model;
+mod reads;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use admin_api::build;
+use admin_api::forecast::{self as api, Change};
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use servers::clock;
+use servers::plain::connection;
+use servers::server::Server;
+use service::admin::pages;
+use tokio::time::timeout;
+
+use self::model::Model;
+use self::reads::{ByPool, Readings, Reads};
+use super::Admin;
+use super::forecast::{self, Answer, Keys};
+use super::misses::events::is_down;
+use super::peers::{ask_all, others, unlisted};
+use super::recorder::Recorder;
+use crate::route::pool::checked::PoolView;
+use crate::shared::Shared;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The dashboard's estimate is renewed in the background at the first age. At the second, a request waits for the new one.
+const AGES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(20));
+/// A server counts as full if its items take this share of its memory.
+const FULL: f64 = 0.9;
+/// The multiples of the memory for which `by_memory` has a hit rate.
+const MEMORIES: [f64; 12] = [0.125, 0.25, 0.375, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 2.0, 3.0, 4.0];
+
+/// This router's part of the figures, and the dashboard's last estimate for each pool.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    readings: Mutex<Readings>,
+    shown: Mutex<Option<(Instant, HashMap<String, Value>)>>,
+    /// Only one task renews `shown`.
+    renewing: tokio::sync::Mutex<()>,
+}
+
+/// What a server has answered.
+struct Visited {
+    stats: HashMap<String, String>,
+    answer: Answer,
+}
+
+impl Visited {
+    async fn at(shared: &Shared, server: &Server) -> Result<Self, String> {
+        let visit = async {
+            let mut connection = connection(server, &shared.settings.tls, PATIENCE).await?;
+            let stats = connection.stats().await?;
+            let answer = match stats.contains_key("hearth_version") {
+                true => Answer::read(&connection.stats_of(b"forecast").await?),
+                false => Answer::Unknown,
+            };
+            Ok::<_, io::Error>(Self { stats, answer })
+        };
+        match timeout(PATIENCE, visit).await {
+            Ok(Ok(visited)) if visited.number("limit_maxbytes") > 0 => Ok(visited),
+            Ok(Ok(_)) => Err(format!("{} is a proxy, which reports no memory", server.name)),
+            _ => Err(down(server)),
+        }
+    }
+
+    fn number(&self, name: &str) -> u64 {
+        let number = self.stats.get(name).and_then(|value| value.parse().ok());
+        number.unwrap_or(0)
+    }
+}
+
+fn down(server: &Server) -> String {
+    format!(
+        "the server {} does not answer. Ask again when it is back or removed",
+        server.name
+    )
+}
+
+/// The reads of a pool's clients, and the answers of its servers.
+struct Evidence {
+    reads: Reads,
+    servers: Vec<Visited>,
+}
+
+/// The replicas of each key.
+fn copies(view: &PoolView) -> usize {
+    let most = view.pool.servers.len();
+    view.rings.first().map_or(most, |ring| ring.copies().min(most))
+}
+
+/// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
+fn is_modelled(admin: &Admin, view: &PoolView) -> bool {
+    copies(view) > 1 || admin.member.is_some()
+}
+
+/// Adds up the reads of all routers. One that has left the cluster has no clients.
+async fn all_reads(admin: &Admin, recorder: &Recorder) -> Result<ByPool, String> {
+    if unlisted(&admin.shared) > 0 {
+        return Err(
+            "other routers use these servers without a coordinator, so their reads are not known".to_owned(),
+        );
+    }
+    let mut sum = recorder.outlook.readings.lock().rates(&admin.shared);
+    let mut others = others(admin);
+    others.retain(|other| other.has_session);
+    for (other, answer) in others.iter().zip(ask_all(&others, "/forecast").await) {
+        let name = &other.record.name;
+        let mut answer =
+            answer.map_err(|why| format!("the router {name} does not report its reads: {why}"))?;
+        let pools = serde_json::from_value::<ByPool>(answer["pools"].take()).unwrap_or_default();
+        for (pool, reads) in pools {
+            sum.entry(pool).or_default().add(&reads, 1.0);
+        }
+    }
+    Ok(sum)
+}
+
+impl Evidence {
+    async fn of(shared: &Shared, view: &PoolView, reads: &Result<ByPool, String>) -> Result<Self, String> {
+        let visits = view.pool.servers.iter().map(|server| Visited::at(shared, server));
+        let servers = join_all(visits)
+            .await
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?;
+        let reads = reads.as_ref()?.get(&view.pool.name).cloned().unwrap_or_default();
+        match reads.gets() > 0.0 && !servers.is_empty() {
+            true => Ok(Self { reads, servers }),
+            false => Err("no client has read a key in the last five minutes".to_owned()),
+        }
+    }
+
+    fn model(&self, view: &PoolView) -> Result<Model, String> {
+        let samples = self.servers.iter().zip(&view.pool.servers).map(|(visited, server)| {
+            let name = &server.name;
+            match &visited.answer {
+                Answer::Estimate(estimate) if !estimate.lately.of_lru.0.is_empty() => Ok(&estimate.lately),
+                Answer::Unknown => Err(format!("the server {name} is no cache-node, and samples no keys")),
+                _ if visited.stats.contains_key("hearth_member") || visited.stats.contains_key("hearth_admin_address") => {
+                    Err(format!("the server {name} has seen too few reads. Ask again after a minute of usual traffic"))
+                }
+                _ => Err(format!("the server {name} samples no keys. Upgrade it, or start a cache-node with --admin")),
+            }
+        });
+        let samples = samples.collect::<Result<Vec<_>, _>>()?;
+        Ok(Model::new(copies(view), &self.reads, &samples))
+    }
+
+    /// The field `memory` of a pool in `GET /status`.
+    fn for_dashboard(&self, view: &PoolView) -> Value {
+        let answer = |server: &Visited| (server.number("limit_maxbytes"), server.answer.clone());
+        let mut memory = forecast::of_pool(&Vec::from_iter(self.servers.iter().map(answer)), Keys::of(view));
+        match self.model(view) {
+            Ok(model) => {
+                forecast::for_clients(&mut memory, self.reads.gets(), |factor| model.with_memory(factor))
+            }
+            Err(why) => {
+                memory = json!({"missing": memory["missing"].as_str().unwrap_or("not_yet"), "why": why})
+            }
+        }
+        memory
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "estimates")]
+    async fn describe(&self, admin: &Admin, recorder: &Recorder, view: &PoolView, pool: &mut api::Pool) {
+        let sum = |name| self.servers.iter().map(|server| server.number(name)).sum::<u64>();
+        let limits = self.servers.iter().map(|server| server.number("limit_maxbytes"));
+        let evictions = self
+            .servers
+            .iter()
+            .zip(&view.pool.servers)
+            .map(|(visited, server)| {
+                let number = |name| visited.number(name) as f64;
+                match recorder
+                    .memory(&server.name)
+                    .map(|memory| memory.evictions_per_second)
+                {
+                    Some(rate) if rate > 0.0 => rate,
+                    // A full server that has evicted earlier still lacks those replicas.
+                    _ if number("bytes") >= FULL * number("limit_maxbytes") => {
+                        number("evictions") / number("uptime").max(1.0)
+                    }
+                    _ => 0.0,
+                }
+            });
+        pool.evictions_per_second = evictions.sum::<f64>() / pool.copies as f64;
+        (pool.memory_bytes, pool.item_bytes) = (limits.min().unwrap_or(0), sum("bytes"));
+        (pool.reads_per_second, pool.hit_rate) = (self.reads.gets(), self.reads.hit_rate());
+        pool.busiest = self.reads.busiest();
+        let keys_per_item = match pool.copies > 1 && sum("evictions") > 0 {
+            true => keys::per_item(&admin.shared, &view.pool.servers).await,
+            false => None,
+        };
+        pool.items = (sum("curr_items") as f64 * keys_per_item.unwrap_or(1.0 / pool.copies as f64)).round();
+        let model = match is_modelled(admin, view) && view.topology.is_some() {
+            true => self.model(view),
+            false => Err("it is no sharded pool of members or with replicas".to_owned()),
+        };
+        match model {
+            Ok(model) => {
+                let row = |change| {
+                    Some(build!(api::Row {
+                        change,
+                        hit_rate: model.after(change)?
+                    }))
+                };
+                pool.rows = Change::ALL.into_iter().filter_map(row).collect();
+                pool.by_memory = MEMORIES.map(|factor| (factor, model.with_memory(factor))).into();
+            }
+            Err(why) => pool.no_rows = Some(why),
+        }
+    }
+}
+
+/// `GET /forecast`: the reads of this router's clients, per second.
+pub(super) async fn own(
+    State(admin): State<Admin>,
+    Extension(recorder): Extension<Arc<Recorder>>,
+) -> Response {
+    let pools = recorder.outlook.readings.lock().rates(&admin.shared);
+    let document = json!({"process": admin.shared.control_settings.id, "pools": pools});
+    pages::json(StatusCode::OK, &document)
+}
+
+/// `GET /cluster/forecast`
+pub(super) async fn of_cluster(
+    State(admin): State<Admin>,
+    Extension(recorder): Extension<Arc<Recorder>>,
+) -> Response {
+    let (config, reads) = (
+        admin.shared.config.load_full(),
+        all_reads(&admin, &recorder).await,
+    );
+    let mut pools = Vec::new();
+    for view in config.pools.iter().filter(|view| !view.pool.servers.is_empty()) {
+        let servers = view.pool.servers.iter();
+        let mut pool = build!(api::Pool {
+            name: view.pool.name.clone(),
+            servers: servers
+                .map(|server| format!("{}={}", server.name, server.address))
+                .collect(),
+            copies: copies(view),
+        });
+        match Evidence::of(&admin.shared, view, &reads).await {
+            Ok(evidence) => evidence.describe(&admin, &recorder, view, &mut pool).await,
+            Err(why) => pool.missing = Some(why),
+        }
+        pools.push(pool);
+    }
+    pages::json(StatusCode::OK, &json!(build!(api::Forecast { pools })))
+}
+
+fn missing(why: &str) -> Value {
+    json!({"missing": "not_yet", "why": why})
+}
+
+async fn renew(admin: Admin, recorder: Arc<Recorder>) {
+    let outlook = &recorder.outlook;
+    let _turn = outlook.renewing.lock().await;
+    if outlook.is_younger_than(AGES.0) {
+        return;
+    }
+    let (config, reads) = (
+        admin.shared.config.load_full(),
+        all_reads(&admin, &recorder).await,
+    );
+    let mut shown = HashMap::new();
+    for view in config.pools.iter().filter(|view| is_modelled(&admin, view)) {
+        let evidence = Evidence::of(&admin.shared, view, &reads).await;
+        let memory = evidence.map_or_else(|why| missing(&why), |evidence| evidence.for_dashboard(view));
+        shown.insert(view.pool.name.clone(), memory);
+    }
+    *outlook.shown.lock() = Some((clock::now(), shown));
+}
+
+impl Outlook {
+    /// Reads this router's counters. Call it every ten seconds.
+    pub(super) fn take_reading(&self, shared: &Shared) {
+        self.readings.lock().take(shared);
+    }
+
+    fn is_younger_than(&self, age: Duration) -> bool {
+        self.shown
+            .lock()
+            .as_ref()
+            .is_some_and(|(at, _)| clock::now() < *at + age)
+    }
+}
+
+/// Replaces the servers' own estimate in the pools of `GET /status`, where that is not the one of the clients.
+pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools: &mut Value) {
+    let (config, outlook) = (admin.shared.config.load_full(), &recorder.outlook);
+    for view in config.pools.iter().filter(|view| is_modelled(admin, view)) {
+        let mut pools = pools.as_array_mut().into_iter().flatten();
+        // Stock memcached has no sample.
+        let pool =
+            pools.find(|pool| pool["name"] == view.pool.name && pool["memory"]["missing"] != "unknown");
+        let Some(pool) = pool else { continue };
+        let mut servers = view.pool.servers.iter();
+        let silent = servers.find(|server| is_down(admin.shared.registry.state(&server.name)));
+        if silent.is_none() && !outlook.is_younger_than(AGES.0) {
+            let renewed = tokio::spawn(renew(admin.clone(), Arc::clone(recorder)));
+            if !outlook.is_younger_than(AGES.1) {
+                let _is_late = timeout(PATIENCE / 2, renewed).await;
+            }
+        }
+        let is_fresh = outlook.is_younger_than(AGES.1);
+        let shown = outlook.shown.lock();
+        let known = shown.as_ref().and_then(|(_, pools)| pools.get(&view.pool.name));
+        let memory = match (silent, known.filter(|_| is_fresh)) {
+            (Some(server), _) => missing(&down(server)),
+            (None, Some(memory)) => memory.clone(),
+            (None, None) => missing("a router or a server has not answered yet"),
+        };
+        pool["memory"] = memory;
+    }
+}
