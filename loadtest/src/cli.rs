@@ -44,7 +44,7 @@ Examples:
   hearth remove cache4 --dry-run         do the others have room?
   hearth delete --prefix shop:           delete all keys with this prefix
   hearth run builtin:resize --dry-run    simulate a resize
-  hearth forecast --servers A,B,C        how much memory do my servers need?
+  hearth forecast                        what would more memory give?
 
 Exit codes:
   0    success: all is well, and all thresholds of a run hold
@@ -143,7 +143,7 @@ enum Command {
     /// Start a small cluster with traffic on this machine, to try the commands
     Playground(command::playground::PlaygroundArgs),
     /// Estimate what a resize would cost, cold and warm. Your cluster is not changed
-    Resize(command::resize::ResizeArgs),
+    Resize(Box<command::resize::ResizeArgs>),
     /// Run a scenario, and write a report to ./runs/
     Run(Box<command::run::RunCommand>),
     /// Check a scenario and print its steps. Nothing is started
@@ -255,6 +255,7 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
     let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
     if let (Some(addition), Ok(Some((_, given)))) = (addition, matches.as_ref().map(|it| it.subcommand())) {
+        process::end_with_owner();
         return (addition.run)(given);
     }
     let command = matches
@@ -268,7 +269,7 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
         Command::Router(service) => return serve("router", service.args),
         Command::Demo => command::both_ways::main(),
         Command::Playground(args) => command::playground::main(&args),
-        Command::Resize(args) => command::resize::main(&args),
+        Command::Resize(args) => command::resize::main(*args),
         Command::Run(run) => run.main(),
         Command::Check(args) => command::check::main(&args),
         Command::Report(args) => command::report::main(&args),
@@ -298,7 +299,7 @@ fn with_hint(mut error: clap::Error, command: &OsStr) -> clap::Error {
     let is_router = matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(option)) if option == "--router");
     let hint = match stray_word(&error) {
         Some(word) if looks_like_server(word) => USE_COMMAS,
-        _ if is_router && (command == "record" || command == "forecast") => {
+        _ if is_router && command == "record" => {
             "this command watches the servers behind the router: list them with --servers"
         }
         _ => return error,

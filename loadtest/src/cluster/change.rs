@@ -71,6 +71,9 @@ impl Cluster {
     /// Whether a router may still copy items from these nodes, or from one that was replaced. `hearth remove` and
     /// `hearth replace` wait as long.
     pub(crate) async fn still_needs(&self, leaving: &[usize]) -> Result<bool, ClusterError> {
+        if let Some(members) = &self.members {
+            return self.are_members_changing(members).await;
+        }
         let nodes = leaving
             .iter()
             .map(|number| &self.nodes[*number])
@@ -93,6 +96,9 @@ impl Cluster {
 
     /// Whether a router is still moving keys.
     pub(crate) async fn is_changing(&self) -> Result<bool, ClusterError> {
+        if let Some(members) = &self.members {
+            return self.are_members_changing(members).await;
+        }
         for admin in self.routers.iter().filter_map(|router| router.admin) {
             let change = http::request(
                 "GET",
@@ -132,6 +138,9 @@ impl Cluster {
         }
         let (_, body) = self.bring_up(&name, Some(address)).await?;
         self.nodes[number].body = body;
+        if let Some(members) = &self.members {
+            members.until_ready(number).await?;
+        }
         Ok(())
     }
 
@@ -191,6 +200,9 @@ impl Cluster {
 
     /// Sets each router's pool to the fleet's current members. Returns once the routers use the new list.
     pub async fn set_pool(&self, fleet: &Fleet) -> Result<(), ClusterError> {
+        if let Some(members) = &self.members {
+            return self.set_members(members, fleet).await;
+        }
         let server = |number: usize| {
             let node = &self.nodes[number];
             let mut server = serde_json::json!({"name": node.name, "address": node.front().to_string()});

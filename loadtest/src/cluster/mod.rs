@@ -4,6 +4,7 @@
 
 mod change;
 pub mod http;
+mod members;
 mod node;
 mod options;
 mod pool;
@@ -24,6 +25,7 @@ use service::admin::client::RequestError;
 use service::admin::{Token, TokenError};
 
 pub use self::change::Memory;
+use self::members::Members;
 pub(crate) use self::node::PATIENCE;
 pub use self::node::connect;
 pub(crate) use self::options::{Behaviour, EARLY_JITTER};
@@ -98,6 +100,8 @@ pub struct Cluster {
     replacements: HashMap<String, u32>,
     /// The cluster's routers, each of which serves all nodes. Empty if clients hash keys themselves.
     routers: Vec<Router>,
+    /// `None` unless the nodes run `hearth serve`. They then have the routers.
+    members: Option<Members>,
     /// Token for the admin port of an external router.
     admin_token: Option<Token>,
     logs: PathBuf,
@@ -156,6 +160,7 @@ impl Cluster {
             replaced: Vec::new(),
             replacements: HashMap::new(),
             routers: Vec::new(),
+            members: spec.has_members().then(|| Members::new(logs)).transpose()?,
             admin_token: spec.admin_token.as_deref().map(Token::new).transpose()?,
             logs: logs.to_owned(),
             needs,
@@ -166,6 +171,7 @@ impl Cluster {
             cluster.start_node(&node.name).await?;
         }
         match &spec.router {
+            _ if let Some(members) = &cluster.members => members.found(fleet.nodes.len()).await?,
             None => {}
             Some(RouterSpec::Started(routers)) => cluster.start_routers(fleet, routers).await?,
             Some(RouterSpec::Running(written)) => {
@@ -230,7 +236,7 @@ impl Cluster {
 
     #[must_use]
     pub fn is_routed(&self) -> bool {
-        !self.routers.is_empty()
+        !self.routers.is_empty() || self.members.is_some()
     }
 
     /// Returns the name and pid of each router that runs as our child process.
@@ -255,6 +261,9 @@ impl Cluster {
             Nodes::Started(count) => (*count, Some(spec.node.memory.0)),
             Nodes::Running(nodes) => (nodes.len(), None),
         };
+        if spec.has_members() {
+            return description::of_members(servers, spec.node.memory.0, spec.copies);
+        }
         let routing = Self::facts(spec).routing;
         ClusterDescription {
             servers,

@@ -146,6 +146,52 @@ impl Process {
         }
     }
 
+    /// Starts a command of `hearth`, whose output is added to the file `log`. Waits until the admin port that it opens or
+    /// asks accepts connections.
+    pub(super) async fn start_hearth(
+        program: &Path,
+        args: &[String],
+        log: &Path,
+        admin: SocketAddr,
+    ) -> Result<Self, ProcessError> {
+        let name = format!("hearth {}", args[0]);
+        let spawn = || {
+            let log = File::options().create(true).append(true).open(log)?;
+            let mut command = Command::new(program);
+            command
+                .arg0("hearth")
+                .args(args)
+                .env(OWNED, "1")
+                .stdin(Stdio::null());
+            command
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                .process_group(0)
+                .kill_on_drop(true)
+                .spawn()
+        };
+        let child = spawn().map_err(|source| ProcessError::Spawn {
+            program: name.clone(),
+            source,
+        })?;
+        let mut process = Self {
+            pid: child.id().unwrap_or_default(),
+            child,
+            address: admin,
+            admin: Some(admin),
+        };
+        match tokio::time::timeout(READY_TIMEOUT, process.answers(log)).await {
+            Ok(Ok(())) => Ok(process),
+            Ok(Err(why)) => Err(ProcessError::Ended { program: name, why }),
+            Err(_elapsed) => Err(ProcessError::Late { program: name }),
+        }
+    }
+
+    /// Whether the process has ended with an error.
+    pub(super) fn has_failed(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(Some(status)) if !status.success())
+    }
+
     /// Waits until the process accepts connections on its port, or has exited.
     async fn answers(&mut self, log: &Path) -> Result<(), String> {
         loop {
@@ -230,14 +276,19 @@ pub fn serve(service: &'static str, args: Vec<OsString>) -> ExitCode {
     serve_as(service, service, args)
 }
 
-/// Like [`serve`], for a service whose usage line begins with `command`.
-pub(crate) fn serve_as(command: &str, service: &'static str, args: Vec<OsString>) -> ExitCode {
+/// Lets this process end with the run that has started it, if one has.
+pub(crate) fn end_with_owner() {
     #[cfg(target_os = "linux")]
     if std::env::var_os(OWNED).is_some() {
         // Have the kernel terminate this service if its parent is killed first. If the call fails, only that
         // protection is missing.
         let _ = rustix::process::set_parent_process_death_signal(Some(Signal::TERM));
     }
+}
+
+/// Like [`serve`], for a service whose usage line begins with `command`.
+pub(crate) fn serve_as(command: &str, service: &'static str, args: Vec<OsString>) -> ExitCode {
+    end_with_owner();
     let args = std::iter::once(OsString::from(command))
         .chain(args)
         .collect::<Vec<_>>();

@@ -14,6 +14,9 @@ impl Cluster {
         name: &str,
         again: Option<SocketAddr>,
     ) -> Result<(SocketAddr, Body), ClusterError> {
+        if let Some(members) = &self.members {
+            return self.start_member(members, name).await;
+        }
         let node = &self.spec.node;
         let listen = again.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
         let options = options::of_server(&self.spec, self.needs.ttl_jitter);
@@ -65,7 +68,7 @@ impl Cluster {
         self.file_of(node, "memory")
     }
 
-    fn file_of(&self, node: &str, extension: &str) -> PathBuf {
+    pub(super) fn file_of(&self, node: &str, extension: &str) -> PathBuf {
         self.logs.join(match self.replacements.get(node) {
             None => format!("{node}.{extension}"),
             Some(count) => format!("{node}-new{count}.{extension}"),

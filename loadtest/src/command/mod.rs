@@ -18,6 +18,7 @@ pub mod record;
 pub mod report;
 pub(crate) mod resize;
 pub mod run;
+mod running;
 mod sightings;
 pub mod topology;
 pub mod trace;

@@ -17,7 +17,7 @@ use super::sightings::Sightings;
 use super::topology::target;
 use crate::access::{Access, Endpoint};
 use crate::record::about::{About, Server};
-use crate::record::copies::Copies;
+use crate::record::copies::{Copies, Layout};
 use crate::record::{Names, Recording, leave_out_copies, prefix_of};
 
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -259,6 +259,7 @@ pub(super) struct Capture {
     pub(super) recordings: Vec<Recording>,
     pub(super) about: About,
     pub(super) copies: Copies,
+    pub(super) layout: Layout,
 }
 
 /// Records the servers that `is_watched` selects, until the time limit or until one has logged its share of
@@ -322,6 +323,10 @@ pub(super) async fn take(
         recordings,
         about,
         copies,
+        layout: match after.iter().all(|stats| stats.0.contains_key("hearth_member")) {
+            true => Layout::Members,
+            false => Layout::Apart,
+        },
     })
 }
 

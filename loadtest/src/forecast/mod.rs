@@ -11,6 +11,7 @@
 mod cache;
 mod footprint;
 mod gaps;
+mod replicas;
 mod segmented_lru;
 mod simulation;
 mod stream;
@@ -21,6 +22,7 @@ use std::sync::OnceLock;
 use cluster::{HashKind, PlacementError};
 
 pub use cache::{Cache, Capacity};
+pub(crate) use replicas::Wanted;
 pub use simulation::Member;
 pub(crate) use traffic::{Key, habits};
 pub use traffic::{Share, Traffic};
@@ -249,7 +251,11 @@ impl<'a> Model<'a> {
             unchanged: OnceLock::new(),
         };
         // Sample enough keys that a simulated server is still large enough at a quarter of its memory.
-        let kept = fleet.kept(1, 4.0 * NODE_BYTES);
+        let kept = match fleet.traffic.copies {
+            1 => fleet.kept(1, 4.0 * NODE_BYTES),
+            // Servers with replicas cannot be merged into one.
+            _ => fleet.kept(fleet.members.len(), 2.0 * NODE_BYTES),
+        };
         let kept = match fleet.members[0].capacity {
             Capacity::Items(_) => kept,
             Capacity::Bytes(_) | Capacity::Slabs(_) => {
@@ -259,7 +265,7 @@ impl<'a> Model<'a> {
         let sample = Sample::of(kept / fleet.traffic.share.keys);
         let rounds = model.age(model.reach, sample) + model.measured(sample);
         model.stream = model.stream_of(sample, rounds);
-        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members)?;
+        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members, fleet.traffic.copies)?;
         Ok(model)
     }
 
@@ -355,7 +361,7 @@ impl<'a> Model<'a> {
         self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
     }
 
-    fn simulated_level(&self, members: &[Member]) -> Result<f64, PlacementError> {
+    fn simulated_level(&self, members: &[Member], copies: usize) -> Result<f64, PlacementError> {
         let (fleet, stream) = (self.fleet, &self.stream);
         // If sampling leaves any server too small to simulate, merge all servers into one with their total
         // memory.
@@ -373,15 +379,15 @@ impl<'a> Model<'a> {
                 .capacity
                 .times(total(members) / members[0].capacity.amount()),
         }];
-        let simulated = if members.iter().any(is_small) {
+        let simulated = if copies == 1 && members.iter().any(is_small) {
             &as_one
         } else {
             members
         };
-        let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated)?;
+        let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated, copies)?;
         // All memory sizes are measured on the same final requests, so that comparing them adds little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
-        let memory = (total(members) / total(&fleet.members)).min(self.reach);
+        let memory = self.room(members, copies).min(self.reach);
         simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
         simulation.run_until(end - measured);
         Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
@@ -389,10 +395,37 @@ impl<'a> Model<'a> {
 
     /// Predicts the steady-state hit rate of a fleet with these members.
     pub fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
-        if members == self.fleet.members {
+        self.level_with(members, self.fleet.traffic.copies)
+    }
+
+    /// Like [`Model::level`], with another replication factor.
+    pub(crate) fn level_with(&self, members: &[Member], copies: usize) -> Result<f64, PlacementError> {
+        if members == self.fleet.members && copies == self.fleet.traffic.copies {
             return Ok(self.fleet.hit_rate);
         }
-        Ok((self.simulated_level(members)? + self.missing).clamp(0.0, 1.0))
+        Ok((self.simulated_level(members, copies)? + self.missing).clamp(0.0, 1.0))
+    }
+
+    /// The keys for which these members have room, as a multiple of today's.
+    pub(crate) fn room(&self, members: &[Member], copies: usize) -> f64 {
+        total(members) / total(&self.fleet.members) * (self.fleet.traffic.copies as f64 / copies as f64)
+    }
+
+    /// Predicts the hit rate while one server is down, until clients have read as many keys as the fleet holds.
+    pub(crate) fn with_one_down(&self) -> Result<f64, PlacementError> {
+        let (fleet, stream) = (self.fleet, &self.stream);
+        let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
+        let rounds = (fleet.items.max(UNIT_GETS_MIN / 2.0) / self.gets_per_round()).min(measured);
+        let misses = |change: fn(&mut Simulation<'_>)| {
+            let copies = fleet.traffic.copies;
+            let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members, copies)?;
+            simulation.skip_to((end - measured - self.age(1.0, stream.sample)).max(0.0));
+            simulation.run_until(end - measured);
+            change(&mut simulation);
+            Ok::<_, PlacementError>(simulation.run_until(end - measured + rounds))
+        };
+        let lost = misses(|simulation| simulation.stop_last())? - misses(|_| {})?;
+        Ok((fleet.hit_rate - lost.max(0.0) / (rounds * self.gets_per_round())).max(0.0))
     }
 
     /// Returns a `Guess` if the hit rate with `memory` times the fleet's memory depends on key reuse times
@@ -460,7 +493,7 @@ impl<'a> Model<'a> {
             .filter(|end| *end <= (self.warm_up(1.0, sample) * gets).max(2.0 * unit))
             .collect();
         let misses = |stream: &Stream, change: Option<&Change>| {
-            let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members)?;
+            let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members, 1)?;
             simulation.run_until(begin);
             match change {
                 None => {}

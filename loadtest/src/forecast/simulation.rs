@@ -1,11 +1,14 @@
-//! Simulates a fleet and its clients. Each get goes to the key's owner, and a miss stores the key there.
+//! Simulates a fleet and its clients. Each get goes to the key's owners, and a miss stores the key there.
 
-use cluster::{HashKind, Placement, PlacementError, Server, Topology};
+use cluster::{HashKind, Owners, Placement, PlacementError, Server, Topology};
+use rand::RngExt as _;
 
 use super::cache::{Cache, Capacity};
+use super::replicas::Wanted;
 use super::stream::{Step, Stream};
 use super::traffic::Traffic;
-use crate::workload::seed::mix;
+use crate::record::copies::Layout;
+use crate::workload::seed::{self, Random, mix};
 use crate::workload::trace::Op;
 
 /// Number of sample keys whose placement is computed with the clients' hash.
@@ -34,6 +37,18 @@ struct Stored {
     expires: Option<f32>,
 }
 
+impl Stored {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "seconds, saturating"
+    )]
+    fn seconds_left(self, now: f64) -> Option<u32> {
+        self.expires
+            .map(|expires| (expires as u32).saturating_sub(now as u32).max(1))
+    }
+}
+
 /// The state of a simulated fleet and of the traffic that it receives.
 pub(super) struct Simulation<'a> {
     traffic: &'a Traffic,
@@ -41,9 +56,13 @@ pub(super) struct Simulation<'a> {
     hash: HashKind,
     members: Vec<Member>,
     caches: Vec<Cache>,
-    /// The index of the server that owns each of the [`PLACES`] sample keys. Every simulated key is placed
+    /// The indexes of the servers that own each of the [`PLACES`] sample keys. Every simulated key is placed
     /// like one of those samples.
-    owners: Vec<usize>,
+    owners: Vec<Vec<usize>>,
+    copies: usize,
+    /// The servers that run. They are the first ones.
+    up: usize,
+    random: Random,
     stored: Vec<Stored>,
     /// The next request to simulate: which replay of the recording it is in, and its index within that
     /// replay.
@@ -62,6 +81,7 @@ impl<'a> Simulation<'a> {
         stream: &'a Stream,
         hash: HashKind,
         members: &[Member],
+        copies: usize,
     ) -> Result<Self, PlacementError> {
         let mut simulation = Self {
             traffic,
@@ -70,6 +90,9 @@ impl<'a> Simulation<'a> {
             members: Vec::new(),
             caches: Vec::new(),
             owners: Vec::new(),
+            copies,
+            up: 0,
+            random: seed::stream(1, "machines", 0),
             stored: vec![Stored::default(); stream.identities as usize],
             next: (0, 0),
             now: 0.0,
@@ -82,8 +105,16 @@ impl<'a> Simulation<'a> {
     pub(super) fn become_these(&mut self, members: &[Member], moved: Moved) -> Result<(), PlacementError> {
         let topology = Topology::new(self.hash, members.iter().map(|member| Server::new(&member.name)));
         let placement = Placement::new(&topology)?;
-        let owner = |place| placement.owner(format!("{:016x}", mix(place)).as_bytes());
-        let owners: Vec<usize> = (0..PLACES).map(owner).collect();
+        let replicas = Owners::new(&topology.servers, &[], self.copies);
+        let owners = (0..PLACES).map(|place| {
+            let key = format!("{:016x}", mix(place));
+            match self.copies {
+                1 => vec![placement.owner(key.as_bytes())],
+                _ => replicas.of(key.as_bytes(), None),
+            }
+        });
+        let owners = Vec::from_iter(owners);
+        self.up = members.len();
         let former_names = Vec::from_iter(self.members.iter().map(|member| member.name.clone()));
         let mut before: Vec<(Member, Cache)> = self.members.drain(..).zip(self.caches.drain(..)).collect();
         for member in members {
@@ -112,7 +143,9 @@ impl<'a> Simulation<'a> {
                     .position(|member| member.name == *name)
             };
             let numbers = Vec::from_iter(former_names.iter().filter_map(number));
-            self.migrate(&Vec::from_iter(former_owners.iter().map(|owner| numbers[*owner])));
+            self.migrate(&Vec::from_iter(
+                former_owners.iter().map(|owner| numbers[owner[0]]),
+            ));
             self.caches.truncate(members.len());
         }
         Ok(())
@@ -121,7 +154,7 @@ impl<'a> Simulation<'a> {
     /// Copies the items that move, in shuffled order. As behind a router, each stays on its former server until the
     /// end. `former` has that server for each of the [`PLACES`].
     fn migrate(&mut self, former: &[usize]) {
-        let moves = |identity: &u32| former[place_of(*identity)] != self.owners[place_of(*identity)];
+        let moves = |identity: &u32| former[place_of(*identity)] != self.owners[place_of(*identity)][0];
         let mut moving = Vec::from_iter((0..self.stream.identities).filter(moves));
         moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
         for &identity in &moving {
@@ -129,14 +162,13 @@ impl<'a> Simulation<'a> {
             if self.caches[former[place]].was_read(&name, self.now).is_none() {
                 continue;
             }
-            let Stored { size, expires } = self.stored[identity as usize];
-            #[expect(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "seconds, saturating"
-            )]
-            let ttl = expires.map(|expires| (expires as u32).saturating_sub(self.now as u32).max(1));
-            self.caches[self.owners[place]].set(&name, size, ttl, self.now);
+            let stored = self.stored[identity as usize];
+            self.caches[self.owners[place][0]].set(
+                &name,
+                stored.size,
+                stored.seconds_left(self.now),
+                self.now,
+            );
         }
         for identity in moving {
             self.caches[former[place_of(identity)]].delete(&identity.to_le_bytes(), self.now);
@@ -146,6 +178,14 @@ impl<'a> Simulation<'a> {
     /// Removes all items from one simulated server.
     pub(super) fn empty(&mut self, number: usize) {
         self.caches[number] = Cache::empty(self.members[number].capacity.times(self.stream.kept));
+    }
+
+    /// Stops the last server. The clients of its machine go to the others.
+    pub(super) fn stop_last(&mut self) {
+        self.up -= 1;
+        for owners in &mut self.owners {
+            owners.retain(|owner| *owner < self.up);
+        }
     }
 
     /// Skips ahead to `start` without simulating requests. `start` is measured in replays of the recording.
@@ -183,15 +223,27 @@ impl<'a> Simulation<'a> {
     fn misses(&mut self, Step { identity, row }: Step) -> bool {
         let request = self.traffic.requests[row as usize];
         let key = &self.traffic.keys[request.key as usize];
-        let (name, cache) = (
-            identity.to_le_bytes(),
-            &mut self.caches[self.owners[place_of(identity)]],
-        );
-        let has_missed = request.op == Op::Get && !cache.get(&name, self.now);
+        let (name, owners) = (identity.to_le_bytes(), &self.owners[place_of(identity)]);
+        let has_missed = request.op == Op::Get && {
+            let stored = self.stored[identity as usize];
+            let wanted = Wanted {
+                name: &name,
+                size: stored.size,
+                seconds_left: stored.seconds_left(self.now),
+                now: self.now,
+            };
+            let machine =
+                (self.traffic.layout == Layout::Members).then(|| self.random.random_range(0..self.up));
+            !wanted.read(&mut self.caches, owners, machine, &mut self.random)
+        };
         if request.op == Op::Delete {
-            cache.delete(&name, self.now);
+            for owner in owners {
+                self.caches[*owner].delete(&name, self.now);
+            }
         } else if request.op == Op::Set || (has_missed && key.is_filled) {
-            cache.set(&name, request.size, key.ttl, self.now);
+            for owner in owners {
+                self.caches[*owner].set(&name, request.size, key.ttl, self.now);
+            }
             #[expect(clippy::cast_possible_truncation, reason = "precise enough")]
             let expires = key.ttl.map(|ttl| self.now as f32 + ttl as f32);
             self.stored[identity as usize] = Stored {

@@ -67,6 +67,14 @@ impl fmt::Display for ClusterDescription<'_> {
     }
 }
 
+/// Describes machines that run `hearth serve`.
+pub(crate) fn of_members(machines: usize, memory_bytes: u64, copies: u64) -> String {
+    format!(
+        "{machines} members of {}: hearth serve --copies {copies}",
+        bytes(memory_bytes)
+    )
+}
+
 /// Describes a cluster of which the run knows only the router.
 pub(crate) fn behind_router(router: impl fmt::Display) -> String {
     format!("the running cluster behind {router}")

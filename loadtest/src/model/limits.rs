@@ -52,6 +52,29 @@ impl Dashboard {
         (keys + some as f64 * above_mean).min(1.0)
     }
 
+    /// The same if `some` new servers take the keys from all others. Even servers do not show how popular the hottest
+    /// keys are, and these may move together. One key can have all the reads of the busiest server, and chance adds up
+    /// over several servers as a square root.
+    pub(crate) fn lost_to_new_servers(&self, keys: f64, some: u64, all: u64) -> f64 {
+        let busiest = self.busiest.filter(|_| keys > 0.0);
+        let hot = busiest.map_or(0.0, |busiest| {
+            (busiest / self.hit_rate * (some as f64).sqrt()).min(1.0)
+        });
+        (hot + (1.0 - hot) * keys).max(self.lost_hits(keys, some, all))
+    }
+
+    /// The share of the hits that goes with one of `all` full servers, because the key's other replicas were evicted.
+    /// That is most if servers evict regardless of each other, and if every miss is due to evictions.
+    pub(crate) fn lost_with_last_replicas(&self, copies: u64, all: u64) -> f64 {
+        let (copies, all, misses) = (
+            copies as f64,
+            all as f64,
+            (1.0 - self.hit_rate).max(10.0 * MISS_RATE_MIN),
+        );
+        let only_here = misses.powf((copies - 1.0) / copies) - misses;
+        (copies * only_here / self.hit_rate.max(f64::EPSILON)).min(1.0) / all
+    }
+
     /// Whether lost items come back so fast that they expire in a wave.
     pub(crate) fn has_waves(&self) -> bool {
         self.ttl_seconds.is_some_and(|ttl| self.hits() * ttl > self.items)

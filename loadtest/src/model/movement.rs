@@ -199,6 +199,43 @@ mod tests {
     }
 
     #[test]
+    fn with_the_busiest_server_the_limit_holds_for_hot_keys_that_move_to_new_servers() {
+        let mut random = stream(SEED, "placements", 0);
+        for (alpha, from, to) in [
+            (0.99, 3, 4),
+            (0.99, 8, 10),
+            (0.99, 4, 8),
+            (0.7, 3, 4),
+            (1.2, 3, 4),
+        ] {
+            let weights = Vec::from_iter((1..=2_000).map(|rank| f64::from(rank).powf(-alpha)));
+            let sum: f64 = weights.iter().sum();
+            for placement in 0..60 {
+                let (mut shares, mut moved) = (vec![0.0; from], 0.0);
+                for weight in &weights {
+                    shares[random.random_range(0..from)] += weight / sum;
+                    moved += f64::from(random.random_range(0..to) >= from) * weight / sum;
+                }
+                let site = Dashboard {
+                    items: 2e3,
+                    reads: 1.0,
+                    hit_rate: 1.0,
+                    ttl_seconds: None,
+                    sets: None,
+                    evictions: None,
+                    busiest: shares.into_iter().reduce(f64::max),
+                };
+                let (new, from, to) = ((to - from) as u64, from as u64, to as u64);
+                let limit = site.lost_to_new_servers(lost_share(new, to, 1), new, from);
+                assert!(
+                    moved <= limit,
+                    "{alpha}, {from} to {to}, placement {placement}: {moved}, limit {limit}"
+                );
+            }
+        }
+    }
+
+    #[test]
     #[ignore = "slow"]
     fn each_limit_holds_against_a_count_for_all_hashes_skews_and_fleet_sizes() {
         let mut random = stream(SEED, "fleets", 0);

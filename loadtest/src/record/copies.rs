@@ -12,6 +12,38 @@ pub(crate) enum Copies {
     Several,
 }
 
+/// Where the clients of a pool are. The second line of a recording of members has `layout=members`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Layout {
+    #[default]
+    Apart,
+    /// Each machine runs `hearth serve`, and its clients read its own replica first.
+    Members,
+}
+
+impl Layout {
+    const FIELD: &str = "layout=members";
+
+    /// Reads the comment lines of a recording.
+    pub(super) fn read(comments: &str) -> Self {
+        let line = comments.lines().find(|line| line.starts_with("# recording "));
+        match line.is_some_and(|line| line.split([' ', ',']).any(|field| field == Self::FIELD)) {
+            true => Self::Members,
+            false => Self::Apart,
+        }
+    }
+
+    /// Adds the field to the text of a recording.
+    pub(crate) fn added_to(self, recording: &str) -> String {
+        match self {
+            Self::Apart => recording.to_owned(),
+            Self::Members => {
+                recording.replacen("\n# recording ", &format!("\n# recording {} ", Self::FIELD), 1)
+            }
+        }
+    }
+}
+
 /// Fewer keys show no pattern.
 const KEYS_MIN: usize = 5;
 
@@ -82,5 +114,21 @@ impl fmt::Display for Copies {
             Self::Several => f.write_str("several"),
             copies => copies.least().fmt(f),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Copies, Layout};
+
+    #[test]
+    fn a_recording_notes_its_layout_and_an_earlier_one_has_routers_apart() {
+        let earlier = Copies::Exactly(2).added_to("time_s\n# recording keep=1 hash=unknown\n");
+        let text = Layout::Members.added_to(&earlier);
+        assert_eq!(
+            [&earlier, &text].map(|text| Layout::read(text)),
+            [Layout::Apart, Layout::Members]
+        );
+        assert_eq!(Copies::read(&text), Some(Copies::Exactly(2)));
     }
 }

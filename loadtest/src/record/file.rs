@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::about::About;
-use super::copies::Copies;
+use super::copies::{Copies, Layout};
 use super::{Found, HEADER, Seen};
 use crate::workload::trace::{Line, Op, Trace, TraceError};
 
@@ -18,6 +18,7 @@ pub(crate) struct Recorded {
     pub(crate) trace: Trace,
     pub(crate) about: Option<About>,
     pub(crate) copies: Copies,
+    pub(crate) layout: Layout,
     /// One entry for each row. Empty for a trace that does not say which gets missed.
     pub(crate) seen: Vec<Seen>,
     /// Whether the trace marks its misses with a size of 0. It does not say why they missed, so they stay misses.
@@ -104,6 +105,7 @@ impl Recorded {
             trace,
             about,
             copies,
+            layout: Layout::read(&comments),
             seen,
             keeps_misses,
         })

@@ -158,7 +158,7 @@ impl Survival {
     }
 }
 
-fn reads(rate: f64) -> String {
+pub(crate) fn reads(rate: f64) -> String {
     match rate {
         100.0.. => whole(rate),
         1e-9..0.005 => "under 0.01".to_owned(),

@@ -274,6 +274,9 @@ impl<W: World> Run<'_, W> {
         let memory = if warm { Memory::Warm } else { Memory::Cold };
         let mut tell = RouterUpdate::Nothing;
         for &number in numbers {
+            if down.is_some() {
+                self.world.before_restart(number).await;
+            }
             self.world.end_node(number, memory).await;
             next.nodes[number].reachable = false;
             let ejected = next.on_node_down == OnNodeDown::Eject && next.members().len() > 1;

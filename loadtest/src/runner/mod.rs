@@ -360,7 +360,17 @@ fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<Remark> {
             .with(" of the network, and the timeouts that it causes. Its figures can be far too good."),
         false => Caveat::NoTimeouts.with(" of a cut network. Its figures can be far too good."),
     });
-    options.into_iter().map(Remark::from).chain(network).collect()
+    let one_reader = (scenario.cluster.copies > 1 && !scenario.cluster.has_members()).then(|| {
+        "The routers run apart here. With `hearth serve`, each machine reads its own replica, so full servers hit less: \
+         set `cluster.members = true` for that."
+            .to_owned()
+    });
+    options
+        .into_iter()
+        .chain(one_reader)
+        .map(Remark::from)
+        .chain(network)
+        .collect()
 }
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.

@@ -1,7 +1,7 @@
 //! Runs a scenario on real processes and sockets, in wall-clock time.
 
 use std::cell::{Ref, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::process::Stdio;
@@ -43,8 +43,11 @@ pub(super) struct Real<'a> {
     driver: IoDriver<Lookaside>,
     cluster: Cluster,
     connections: usize,
-    /// The direct connections to nodes that were replaced. They stay open for the replies on their way.
+    /// The connections to nodes that were replaced, and to members that were drained. They stay open for the replies on their way.
     replaced_lines: Vec<Range<usize>>,
+    /// The connections to each member whose machine has clients now.
+    machines: BTreeMap<usize, Range<usize>>,
+    machines_at_first: usize,
     keys: Arc<KeySpace>,
     watch: SharedWatch,
     /// What happens on a cluster that the run did not start, and the servers that it had at first.
@@ -84,6 +87,8 @@ impl<'a> Real<'a> {
             cluster,
             connections: usize::try_from(scenario.load.connections).unwrap_or(1),
             replaced_lines: Vec::new(),
+            machines: BTreeMap::new(),
+            machines_at_first: fleet.nodes.len(),
             keys: Arc::clone(&prepared.keys),
             watch: Rc::new(RefCell::new(Watch::default())),
             event_log: None,
@@ -107,7 +112,11 @@ impl<'a> Real<'a> {
             }
         }
         let routers = world.cluster.router_addresses();
-        if routers.is_empty() {
+        if scenario.cluster.has_members() {
+            world.follow_members(&fleet).await?;
+            let first = world.machines[&0].clone();
+            world.open(first).await?;
+        } else if routers.is_empty() {
             for number in 0..fleet.nodes.len() {
                 world.connect(number).await?;
             }
@@ -130,6 +139,45 @@ impl<'a> Real<'a> {
     async fn open(&self, lines: Range<usize>) -> Result<(), RunError> {
         self.driver.connected(lines.clone(), CONNECT_PATIENCE).await?;
         self.driver.with(|core, _| core.map_mut().lines.push(lines));
+        Ok(())
+    }
+
+    /// Gives a member's machine its clients.
+    async fn add_clients(&mut self, number: usize) -> Result<(), RunError> {
+        let Some(address) = self.cluster.client_address(number) else {
+            return Ok(());
+        };
+        // All machines get the same share, however many run.
+        let share = self.connections.div_ceil(self.machines_at_first).max(1);
+        let lines = self.driver.add_endpoint(&self.cluster.endpoint(address), share);
+        self.driver.connected(lines.clone(), CONNECT_PATIENCE).await?;
+        self.machines.insert(number, lines);
+        self.spread_clients();
+        Ok(())
+    }
+
+    /// Sends the clients of a member's machine to the others, as a load balancer does. Their open requests go on.
+    fn drain_clients(&mut self, number: usize) {
+        if let Some(lines) = self.machines.remove(&number) {
+            self.replaced_lines.push(lines);
+            self.spread_clients();
+        }
+    }
+
+    fn spread_clients(&self) {
+        let lines = Vec::from_iter(self.machines.values().flat_map(Range::clone));
+        self.driver.with(|core, _| core.use_machines(lines));
+    }
+
+    /// Gives clients to the machines in the pool that run, and to no others.
+    async fn follow_members(&mut self, fleet: &Fleet) -> Result<(), RunError> {
+        for (number, node) in fleet.nodes.iter().enumerate() {
+            match node.member && node.reachable {
+                true if !self.machines.contains_key(&number) => self.add_clients(number).await?,
+                true => {}
+                false => self.drain_clients(number),
+            }
+        }
         Ok(())
     }
 
@@ -215,15 +263,26 @@ impl World for Real<'_> {
         Ok(())
     }
 
+    async fn before_restart(&mut self, number: usize) {
+        if self.cluster.client_address(number).is_some() {
+            self.end_node(number, Memory::Warm).await;
+        }
+    }
+
     async fn end_node(&mut self, number: usize, memory: Memory) {
+        self.drain_clients(number);
         match memory {
             Memory::Cold => self.cluster.kill_node(number).await,
             Memory::Warm => self.cluster.stop_node(number).await,
+        }
+        if self.cluster.client_address(number).is_some() {
+            self.stop_replaced().await;
         }
     }
 
     async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), RunError> {
         self.cluster.start_again(number, memory).await?;
+        self.add_clients(number).await?;
         self.watch.borrow_mut().follow(&self.cluster);
         Ok(())
     }
@@ -292,7 +351,7 @@ impl World for Real<'_> {
             None => self.cluster.set_pool(fleet).await?,
         }
         self.fleet.clone_from(fleet);
-        Ok(())
+        self.follow_members(fleet).await
     }
 
     async fn reload(&mut self, fleet: &Fleet) -> Result<(), RunError> {

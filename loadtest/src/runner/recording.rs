@@ -92,6 +92,7 @@ impl Start {
             copies,
             seen,
             keeps_misses,
+            ..
         } = recorded;
         seen.first()?;
         let (keys, _) = habits(trace, seen);

@@ -22,7 +22,7 @@ use crate::cluster::{Behaviour, GUTTER_EXPTIME, Memory};
 use crate::drive::io_driver::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::fleet::{Fleet, Holders};
-use crate::forecast::{Cache, Capacity};
+use crate::forecast::{Cache, Capacity, Wanted};
 use crate::measure::causes::Observations;
 use crate::measure::caveat::Caveat;
 use crate::measure::recorder::Curves;
@@ -72,6 +72,8 @@ struct Servers {
     /// Whether a get is an error, not a miss, while its servers are down.
     get_errors: bool,
     holders: Option<Holders>,
+    /// The nodes that have clients of their own. `None` unless the nodes are members.
+    machines: Option<Vec<usize>>,
     gutter: Option<usize>,
     jitter: Jitter,
     random: Random,
@@ -146,6 +148,7 @@ impl Simulated {
             routed: router.is_some(),
             get_errors: router.is_none_or(|router| router.get_errors == GetErrors::Error),
             holders: fleet.holders(&prepared.keys),
+            machines: spec.has_members().then(|| fleet.members()),
             gutter: fleet.gutter(),
             jitter: server.ttl_jitter,
             random: stream(scenario.seed, "nodes", 0),
@@ -153,7 +156,7 @@ impl Simulated {
             pending: AHashSet::new(),
             leases: AHashMap::new(),
             last_cas: 0,
-            gates: gates(spec.router.as_ref(), router),
+            gates: gates(spec.router.as_ref(), router, fleet.nodes.len()),
             limits: Vec::new(),
             answers: Vec::new(),
             shortage: Shortage::default(),
@@ -178,7 +181,7 @@ fn seconds(now: Nanos) -> f64 {
 }
 
 /// Creates the miss limiters that the routers' `--protect-database` argument asks for.
-fn gates(routers: Option<&RouterSpec>, options: Option<&router::Options>) -> Vec<Gate<Ticket>> {
+fn gates(routers: Option<&RouterSpec>, options: Option<&router::Options>, nodes: usize) -> Vec<Gate<Ticket>> {
     let Some(RouterSpec::Started(routers)) = routers else {
         return Vec::new();
     };
@@ -191,7 +194,11 @@ fn gates(routers: Option<&RouterSpec>, options: Option<&router::Options>) -> Vec
         refuses,
         ..Settings::default()
     };
-    (0..routers.processes).map(|_| Gate::new(settings)).collect()
+    let count = match routers.processes {
+        0 => nodes as u64,
+        count => count,
+    };
+    (0..count).map(|_| Gate::new(settings)).collect()
 }
 
 /// Key numbers follow popularity, but a real server lists its keys in no particular order.
@@ -275,6 +282,19 @@ impl Servers {
     /// node.
     fn find(&mut self, key: u32, name: &[u8], now: Nanos) -> bool {
         let at = seconds(now);
+        if let (Some(machines), Some(_)) = (&self.machines, &self.holders) {
+            // The clients of a machine that is down go to the others.
+            let mut up = machines.iter().copied().filter(|machine| self.up[*machine]);
+            let machine = up.nth(self.random.random_range(0..up.clone().count().max(1)));
+            let wanted = Wanted {
+                name,
+                size: self.size(key, name),
+                seconds_left: self.seconds_left(key, at),
+                now: at,
+            };
+            let nodes = self.nodes_of(key);
+            return wanted.read(&mut self.caches, &nodes, machine, &mut self.random);
+        }
         if self.holders.is_some() {
             // After a miss on the first replica, try the others and copy the item back to the first.
             let nodes = self.nodes_of(key);
@@ -304,20 +324,23 @@ impl Servers {
         let Some(was_read) = self.caches[from].was_read(name, at).filter(|_| self.up[from]) else {
             return false;
         };
-        let expires = self.expires[key as usize];
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "seconds of a run"
-        )]
-        let left = (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1));
-        let size = self.size(key, name);
+        let (size, left) = (self.size(key, name), self.seconds_left(key, at));
         self.caches[to].set(name, size, left, at);
         // A router reads such an item twice at its new server, so that a full one keeps it.
         for _ in 0..2 * u8::from(was_read) {
             self.caches[to].get(name, at);
         }
         true
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "seconds of a run"
+    )]
+    fn seconds_left(&self, key: u32, at: f64) -> Option<u32> {
+        let expires = self.expires[key as usize];
+        (expires != NEVER).then(|| expires.saturating_sub(at as u32).max(1))
     }
 
     fn size(&self, key: u32, name: &[u8]) -> u32 {
@@ -730,6 +753,9 @@ impl World for Simulated {
     async fn set_pool(&mut self, fleet: &Fleet) -> Result<(), RunError> {
         let owners = self.owners(fleet).await?;
         self.servers.take_over(self.now.get());
+        if let Some(machines) = &mut self.servers.machines {
+            *machines = fleet.members();
+        }
         self.servers.assign(owners, self.now.get());
         let before = std::mem::replace(&mut self.servers.holders, fleet.holders(&self.servers.keys));
         // In a cold change, a key survives only on those of its servers that stay.
@@ -907,6 +933,39 @@ mod tests {
         let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), returns).unwrap();
         let gone = outcome.series.iter().filter(|row| row.phase == "gone");
         gone.map(|row| row.misses).collect()
+    }
+
+    /// Three real members hit 66 % of these reads, and their clients 55 % while one is down.
+    #[test]
+    fn full_members_hit_less_than_one_router_does_and_lose_hits_with_a_machine() {
+        let run = |layout: &str| {
+            let text = format!(
+                r#"name = "full"
+                cluster = {{ nodes = 3, {layout}, node = {{ memory = "4MiB" }} }}
+                workload = {{ keys = 1500, value_size = 8000, popularity = "uniform" }}
+                load = {{ mode = "closed", connections = 1 }}
+                phase = [
+                    {{ name = "fill", kind = "warmup", requests = 8000 }},
+                    {{ name = "steady", kind = "baseline", requests = 5000 }},
+                    {{ name = "down", kind = "measure", requests = 3000 }},
+                ]
+                event = [{{ at = "down", do = "stop_node" }}]"#
+            );
+            let scenario = from_text("full.toml", &text, &Overrides::default()).unwrap();
+            let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
+            let rates = [1, 2].map(|phase| outcome.measured.phases[phase].totals.hit_rate().unwrap());
+            (
+                rates,
+                outcome.caveats.iter().any(|text| text.contains("hearth serve")),
+            )
+        };
+        let ([steady, down], names_members) = run("members = true");
+        assert!(
+            (steady - 0.66).abs() < 0.03 && (down - 0.55).abs() < 0.03 && !names_members,
+            "{steady}, {down}"
+        );
+        let ([apart, _], names_members) = run("copies = 2, router = {}");
+        assert!(apart > steady + 0.05 && names_members, "{apart}");
     }
 
     #[test]

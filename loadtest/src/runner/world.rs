@@ -42,6 +42,8 @@ pub(super) trait World {
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError>;
     /// Starts the newest node of the fleet.
     async fn start_node(&mut self, fleet: &Fleet) -> Result<(), RunError>;
+    /// Announces that a node which is about to end will start again. A member then shuts down in order, as at a reboot.
+    async fn before_restart(&mut self, _number: usize) {}
     async fn end_node(&mut self, number: usize, memory: Memory);
     async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), RunError>;
     /// Starts an empty node under the name of this one. The routers use it from the next `set_pool` on.

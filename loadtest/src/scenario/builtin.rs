@@ -10,7 +10,7 @@ macro_rules! builtins {
 }
 
 builtins! {
-    "smoke" "resize" "resize-warm" "lose-node" "rolling" "replicas" "replace-all" "lose-zone" "full-nodes" "full-resize"
+    "smoke" "members" "resize" "resize-warm" "lose-node" "rolling" "replicas" "replace-all" "lose-zone" "full-nodes" "full-resize"
     "flush-all" "trace-c52" "hash-shootout" "ttl" "hot-key" "metastable" "capacity-search"
 }
 

@@ -14,7 +14,7 @@ use super::words::{Time, count};
 use super::{
     Action, Backend, ClusterSpec, Event, KEYS_MAX, Length, Load, Loop, Mode, Need, NodeRef, Nodes, Offset,
     Phase, PhaseKind, Popularity, RouterSpec, Scenario, Search, Threshold, UNSAMPLED_KEYS_MAX,
-    UNSAMPLED_RATE_MAX, Workload, de, name_of, threshold,
+    UNSAMPLED_RATE_MAX, Workload, de, members, name_of, threshold,
 };
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
@@ -119,7 +119,12 @@ impl Places<'_> {
 
 /// Deserializes and validates a merged TOML tree into a `Scenario`.
 pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
-    let mut file: File = de::read(&with_actions(root)?)?;
+    let mut written = with_actions(root)?;
+    let has_members = members::take(&mut written)?;
+    let mut file: File = de::read(&written)?;
+    if let Some(cluster) = root.get("cluster").filter(|_| has_members) {
+        members::apply(&mut file.cluster, cluster)?;
+    }
     let places = Places(root);
     // A running router stands for its servers, unless the scenario names them.
     if let (Mode::Attach, Some(RouterSpec::Running(router))) = (file.cluster.mode, &file.cluster.router)
@@ -643,6 +648,10 @@ fn possible(action: &Action, cluster: &ClusterSpec) -> std::result::Result<(), (
     let only = matches!(&cluster.nodes, Nodes::Started(1));
     let refuse = |why: &str, expected| Err((format!("`{name}` {why}"), expected));
     match action {
+        _ if cluster.has_members() && !members::allow(action) => refuse(
+            "needs routers and servers that run apart",
+            "expected members = false and router = {} in [cluster]",
+        ),
         Action::StopNode { .. }
         | Action::StartNode { .. }
         | Action::ReplaceNode { .. }

@@ -134,3 +134,21 @@ fn a_mistyped_count_is_named() {
     let told = read(&["cluster.router={}"], event).unwrap_err();
     assert!(told.contains("did you mean `count`?"), "{told}");
 }
+
+#[test]
+fn members_have_two_replicas_and_refuse_what_they_cannot_do() {
+    assert_eq!(second_cell("cluster.members", "## Settings"), Some("`false`"));
+    assert_eq!(read(&["cluster.members=false"], ""), read(&[], ""));
+    let members = ["cluster.members=true"];
+    let cluster = read(&members, "").unwrap().cluster;
+    assert!(cluster.has_members() && cluster.copies == 2);
+    for (setting, named) in [
+        ("cluster.hash=ketama", "`hash`"),
+        ("cluster.mode=embedded", "`mode`"),
+        ("cluster.membres=true", "did you mean `members`?"),
+        (r#"event=[{ at = "p", do = "network" }]"#, "run apart"),
+    ] {
+        let told = read(&members, setting).unwrap_err();
+        assert!(told.contains(named), "{told}");
+    }
+}

@@ -4,6 +4,7 @@
 pub mod builtin;
 mod checked;
 mod de;
+mod members;
 mod overrides;
 mod read;
 pub mod threshold;
@@ -142,6 +143,7 @@ pub enum RouterSpec {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Routers {
+    /// 0 stands for one on each node: the nodes are members of `hearth serve`.
     #[serde(deserialize_with = "count::<_, 1, 16>")]
     pub processes: u64,
     #[serde(deserialize_with = "count::<_, 1, 64>")]
@@ -667,6 +669,14 @@ impl ClusterSpec {
     #[must_use]
     pub fn has_copies(&self) -> bool {
         self.replicated || self.copies > 1
+    }
+
+    /// Whether each node is a machine that runs `hearth serve`, and has clients of its own.
+    pub(crate) fn has_members(&self) -> bool {
+        matches!(
+            self.router,
+            Some(RouterSpec::Started(Routers { processes: 0, .. }))
+        )
     }
 
     /// Whether a running router stands for its servers, because the scenario does not name them.

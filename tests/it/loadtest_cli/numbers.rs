@@ -46,7 +46,7 @@ fn each_option_changes_its_rows_and_its_advice() {
             "--from 8 --to 10 --database 4800",
             &["4,800 43 min", "add one server at a time", "leave 10 %"],
         ),
-        ("--from 8 --to 10 --database 5400", &["2 servers at once"]),
+        ("--from 8 --to 10 --database 5400", &["2 servers in one step"]),
         (
             "--from 8 --to 10 --database 4k",
             &[
@@ -128,7 +128,7 @@ fn each_option_changes_its_rows_and_its_advice() {
             &["The items fit", "Hearth 95 %"],
         ),
     ] {
-        assert_says(&format!("{flags} {SITE}"), facts);
+        assert_says(&format!("{flags} {SITE} --details"), facts);
     }
     for (flags, fact) in [
         ("--items 3 --rate 0.5 --hit-rate 50%", "gets 0.25 reads"),
@@ -140,8 +140,85 @@ fn each_option_changes_its_rows_and_its_advice() {
         ("--items 1k --rate 100 --hit-rate 100%", "gets 0 reads"),
         ("--items 1k --rate 100 --hit-rate 0%", "no dip"),
     ] {
-        assert_says(&format!("--from 1 --to 2 {flags}"), &[fact]);
+        assert_says(&format!("--from 1 --to 2 {flags} --details"), &[fact]);
     }
+}
+
+#[test]
+fn the_short_answer_begins_with_its_verdict_and_keeps_what_can_turn_it() {
+    for (flags, verdict, facts) in [
+        (
+            "--to 10 --database 4k",
+            "Resize warm. Cold",
+            &["never with modulo", "over 15 % of the reads"][..],
+        ),
+        (
+            "--to 10 --database 6k",
+            "Resize warm or cold",
+            &["2 servers at once"],
+        ),
+        ("--to 10", "Resize warm", &["instead of 1,000", "add --database"]),
+        ("--to 10 --database 900", "Check --database", &[]),
+        (
+            "--to 4 --bytes 450MiB -m 100",
+            "Add memory first",
+            &["do not fit"],
+        ),
+        ("--to 4", "Check the memory first", &["may not fit"]),
+        (
+            "--to 7 --hash jump -m 4GiB",
+            "Resize warm",
+            &["remove the last servers"],
+        ),
+        ("--to 8 --database 4k", "A restart is safe", &["31 min apart"]),
+        ("--to 8 --database 2k", "A restart is not safe", &["--copies 2"]),
+        (
+            "--to 8 --copies 2",
+            "Without one server",
+            &["2 replicas need", "If servers evict", "--evictions"],
+        ),
+        (
+            "--to 8 --copies 2 --evictions 9",
+            "Without one server",
+            &["restarts empty 90.7 %", "They evict replicas"],
+        ),
+        (
+            "--to 8 --copies 2 --bytes 3GiB -m 512",
+            "Check that the replicas fit",
+            &["do not fit"],
+        ),
+    ] {
+        let flags = format!("--from 8 {flags} {SITE}");
+        let text = table(&flags);
+        assert!(
+            text.starts_with(verdict) && !text.contains("only by writes"),
+            "{flags}: {text}"
+        );
+        assert_says(&flags, facts);
+    }
+}
+
+/// The page's machines have room for its items after a removal, and its `-m` fits into the usual `/dev/shm`.
+#[test]
+fn the_sizing_example_holds() {
+    let page = fs::read_to_string(crate::manual::root().join("docs/operate/sizing.md")).expect("the page");
+    let command = page
+        .lines()
+        .find(|line| line.starts_with("$ hearth resize") && line.contains("--copies"));
+    let flags = command.expect("the check")["$ hearth resize ".len()..].replace(" --no-run", "");
+    let number = |option: &str| -> f64 {
+        let mut words = flags.split(' ').skip_while(|word| *word != option);
+        words.nth(1).and_then(|word| word.parse().ok()).expect(option)
+    };
+    let (answer, memory) = (calculated(&flags), number("-m"));
+    assert_eq!(answer["items_fit"], true, "{answer}");
+    assert_eq!(answer["items_evicted"], 0.0, "{answer}");
+    assert_eq!(number("--to"), number("--from") - 1.0);
+    assert!(
+        page.contains(&format!("`-m {memory}`"))
+            && page.contains(&format!("**{} machines**", number("--from")))
+    );
+    assert!(page.contains("| machines | 16 GiB") && memory * 9.0 / 8.0 <= 16.0 * 1024.0 / 2.0);
 }
 
 #[test]
@@ -176,7 +253,7 @@ fn the_example_follows_the_table_if_the_site_can_be_run() {
         folder.path(),
         "resize --from 2 --to 3 --items 200k --rate 100 --hit-rate 99% --ttl 60 --value-size 10 --out @",
     );
-    let (_, example) = text.split_once("These are limits").expect("the table");
+    let (_, example) = text.split_once("Assumes").expect("the table");
     assert!(
         code == Some(0) && example.contains("An example") && example.contains("warm loses no hits"),
         "{text}"

@@ -2,6 +2,7 @@
 
 mod console;
 mod defaults;
+mod forecasts;
 mod healing;
 mod membership;
 mod mistakes;

@@ -10,7 +10,7 @@ use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
 use crate::number::{percent, whole};
 use crate::program;
 use crate::record::about::{About, Server};
-use crate::record::copies::Copies;
+use crate::record::copies::{Copies, Layout};
 use crate::record::file::Recorded;
 use crate::record::{self, Found, Seen};
 use crate::workload::trace::{Op, Trace};
@@ -32,6 +32,9 @@ const DRIFT_MAX: (f64, f64) = (0.015, 0.03);
 /// warning.
 const ROWS_MIN: usize = 10_000;
 
+/// Full servers keep about this power of the replication factor for each key. It only sizes the simulation.
+const KEPT_REPLICAS_POWER: f64 = 0.65;
+
 /// The input of a forecast: the servers' statistics and their recorded requests.
 pub(super) struct Evidence {
     pub(super) about: About,
@@ -41,6 +44,8 @@ pub(super) struct Evidence {
     pub(super) seen: Vec<Seen>,
     /// The key prefixes that the group numbers in `seen` refer to. Empty if the recording came from a file.
     pub(super) prefixes: Vec<String>,
+    pub(super) copies: usize,
+    pub(super) layout: Layout,
     /// Warnings to print with the forecast, about missing or unreliable input.
     pub(super) warnings: Vec<String>,
 }
@@ -54,29 +59,34 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
     };
     let mut capture = observe::take(servers, |_| true, limits).await?;
     capture.has_requests()?;
-    expect_one_copy(capture.copies)?;
+    let mut warnings = Vec::new();
     capture.about.hash = capture.hash(args.client)?;
     let (text, _) = record::trace(&capture.recordings);
     Ok(Evidence {
         trace: Trace::of("the recording", text.as_bytes()).map_err(|error| error.to_string())?,
         seen: text.lines().filter_map(Seen::read).collect(),
         prefixes: record::prefixes(&capture.recordings),
+        copies: replication(capture.copies, &capture.about, &mut warnings)?,
+        layout: capture.layout,
         about: capture.about,
-        warnings: Vec::new(),
+        warnings,
     })
 }
 
-/// The model places each key on one server. With copies, each of its answers would be wrong.
-fn expect_one_copy(copies: Copies) -> Result<(), String> {
-    match copies {
-        Copies::One => Ok(()),
-        _ => Err(format!(
-            "the servers hold {copies} replicas of each key, and a forecast can only simulate one. With replicas, the restart \
-             of one server costs no hits. For a resize or a change of their memory, run `{0} record` and then \
-             `{0} resize --trace`",
+/// The replication factor. Only writes show it, so a recording without any gets the usual one, and a warning.
+fn replication(copies: Copies, about: &About, warnings: &mut Vec<String>) -> Result<usize, String> {
+    let least = copies.least() as usize;
+    if least > 1 && (about.servers.len() < least || about.servers.iter().any(|server| !server.is_recorded)) {
+        return Err(format!(
+            "the servers hold {copies} replicas of each key, and only some of them were recorded. Record all, or run \
+             `{} forecast` on a member",
             program::name()
-        )),
+        ));
     }
+    let unknown =
+        "The recording has too few writes to show the number of replicas. The forecast assumes two.";
+    warnings.extend((copies == Copies::Several).then(|| unknown.to_owned()));
+    Ok(least)
 }
 
 /// Chooses the fraction of keys to record. Recording all keys of a busy fleet would reach the request limit
@@ -105,11 +115,11 @@ pub(super) async fn recorded(
         trace,
         about,
         copies,
+        layout,
         seen,
         ..
     }: Recorded,
 ) -> Result<Evidence, String> {
-    expect_one_copy(copies)?;
     let mut warnings = Vec::new();
     let is_complete = |about: &About| {
         let names = about.servers.iter().map(|server| &server.name);
@@ -134,6 +144,8 @@ pub(super) async fn recorded(
         }
     };
     Ok(Evidence {
+        copies: replication(copies, &about, &mut warnings)?,
+        layout,
         about,
         trace,
         seen,
@@ -208,9 +220,10 @@ impl Evidence {
         if items * about.recorded_share(|server| server.items) < 1.0 || items < 1.0 {
             return Err("the servers hold no items".to_owned());
         }
-        let traffic = self
+        let mut traffic = self
             .traffic()
             .ok_or_else(|| format!("{rows} requests say too little"))?;
+        (traffic.copies, traffic.layout) = (self.copies, self.layout);
         let size = |server: &Server| server.memory + server.flash;
         let member = |server: &Server| Member {
             name: server.name.clone(),
@@ -225,14 +238,20 @@ impl Evidence {
             .filter(|server| server.evictions > 0.0)
             .count();
         let filled = about.sum(|server| server.used) / about.sum(size);
+        let filled = (2 * evicting < about.servers.len()).then_some(filled.min(1.0));
+        let replicas = (self.copies as f64).powf(if filled.is_some() {
+            1.0
+        } else {
+            KEPT_REPLICAS_POWER
+        });
         let fleet = Fleet {
             members: about.servers.iter().map(member).collect(),
             hash: about.hash.unwrap_or_default(),
             traffic,
-            items,
+            items: items / replicas,
             hit_rate: about.sum(|server| server.hits) / gets,
             earlier_gets: about.servers.iter().map(|server| server.earlier_gets).sum(),
-            filled: (2 * evicting < about.servers.len()).then_some(filled.min(1.0)),
+            filled,
         };
         let has_flash = about.servers.iter().any(|server| server.flash > 0.0);
         self.warnings.extend(self.drift());

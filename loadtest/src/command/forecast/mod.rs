@@ -1,9 +1,10 @@
-//! `loadtest forecast`: sizes a running fleet, or predicts the cost of changing it. It reads the servers'
-//! statistics and records their traffic with `watch`, unless a recording is given. It changes nothing on the
-//! servers.
+//! `loadtest forecast`: sizes a running fleet, or predicts the cost of changing it. It asks a cluster for
+//! the estimate of its dashboard. With `--servers`, it reads their statistics and records their traffic with `watch`,
+//! unless a recording is given. It changes nothing on the servers.
 
 mod change;
 mod evidence;
+mod layouts;
 mod sizing;
 mod words;
 
@@ -14,25 +15,22 @@ use clap::builder::ArgPredicate;
 use cluster::HashKind;
 
 use self::change::Planned;
+use self::layouts::Layouts;
 use super::observe;
 use super::refuse;
+use super::running::RunningArgs;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
 use crate::quantity;
 use crate::record::file::Recorded;
+use crate::scenario::name_of;
 
 /// The arguments of `loadtest forecast`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("change"))]
 pub struct ForecastArgs {
-    /// All servers, in the order of your router or clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
-    #[arg(
-        long,
-        alias = "nodes",
-        value_name = "A,B,C",
-        value_delimiter = ',',
-        required_unless_present = "recording"
-    )]
+    /// Watch these servers instead of asking a cluster: all of them, in the order of your clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
+    #[arg(long, alias = "nodes", value_name = "A,B,C", value_delimiter = ',')]
     pub servers: Vec<String>,
     /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
     #[arg(long, value_name = "NAME")]
@@ -65,17 +63,50 @@ pub struct ForecastArgs {
 
 /// The command line of `loadtest forecast`.
 #[derive(Debug, Clone, clap::Args)]
+#[command(mut_arg("router", |router| router.conflicts_with_all(["servers", "recording"])))]
 pub(crate) struct ForecastCommand {
     #[command(flatten)]
     args: ForecastArgs,
     /// Reads per second that your database can take. The answer then says if it gets too many. Example: --database 4000
     #[arg(long, value_name = "N", value_parser = quantity::positive_rate, help_heading = None)]
     database: Option<f64>,
+    /// Print the table of a running cluster as JSON
+    #[arg(long, conflicts_with_all = ["servers", "recording"], help_heading = None)]
+    json: bool,
+    #[command(flatten)]
+    running: RunningArgs,
 }
 
 impl ForecastCommand {
     pub(crate) fn main(&self) -> Exit {
-        answer(&self.args, self.database).map_or_else(|exit| exit, |answer| super::print(&answer))
+        let answer = match self.args.servers.is_empty() && self.args.recording.is_none() {
+            true => self.of_cluster(),
+            false => answer(&self.args, self.database),
+        };
+        answer.map_or_else(|exit| exit, |answer| super::print(&answer))
+    }
+
+    fn of_cluster(&self) -> Result<String, Exit> {
+        let wrong = |problem: String| refuse(&problem, Exit::BadInput);
+        let failed = |problem: String| refuse(&format!("no forecast: {problem}"), Exit::RunError);
+        let pool = self
+            .running
+            .ask("For servers without a router, list them with --servers");
+        let pool = pool.map_err(failed)?;
+        if let Some(why) = &pool.no_rows {
+            let (name, servers) = (crate::program::name(), pool.servers.join(","));
+            return Err(failed(format!(
+                "{why}. To watch the servers instead: {name} forecast --servers {servers}"
+            )));
+        }
+        let names = Vec::from_iter(pool.servers.iter().map(|server| name_of(server)));
+        let planned = Planned::read(&self.args, &names).map_err(wrong)?;
+        let layouts = Layouts::of_cluster(&pool, planned.as_ref()).map_err(wrong)?;
+        Ok(if self.json {
+            layouts.json()
+        } else {
+            layouts.text(self.database)
+        })
     }
 }
 
@@ -92,6 +123,8 @@ pub fn main(args: &ForecastArgs) -> Exit {
     ForecastCommand {
         args: args.clone(),
         database: None,
+        json: false,
+        running: RunningArgs::default(),
     }
     .main()
 }
@@ -127,7 +160,9 @@ fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
             None => evidence::live(args, &servers).await?,
         };
         let contents = match servers.first() {
-            Some(first) if planned.is_none() && args.recording.is_none() => first.contents().await,
+            Some(first) if evidence.copies == 1 && planned.is_none() && args.recording.is_none() => {
+                first.contents().await
+            }
             _ => Err("a recording has no names of keys".to_owned()),
         };
         Ok((evidence, contents))
@@ -135,6 +170,9 @@ fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
     let (mut evidence, contents) = observed.map_err(failed)?;
     let fleet = evidence.fleet().map_err(failed)?;
     let answer = match &planned {
+        _ if evidence.copies > 1 => {
+            Layouts::of_recording(&evidence, &fleet, planned.as_ref()).map(|layouts| layouts.text(database))
+        }
         Some(planned) => change::answer(&evidence, &fleet, planned, database),
         None => sizing::answer(&evidence, &fleet, &contents, database),
     };

@@ -261,7 +261,7 @@ impl Sizing<'_> {
         let copies = match fleet.members.len() {
             1 => "With a replica of each item on a second server, the loss costs nothing.".to_owned(),
             _ => format!(
-                "With two replicas of each item, the loss costs nothing. That needs twice the memory. In today's memory, \
+                "With two replicas of each item, the loss costs nothing, unless full servers evict replicas. That needs twice the memory. In today's memory, \
                  two replicas hit {}{}, and the database always gets {}.",
                 self.mark(0.5),
                 percent(Some(half)),

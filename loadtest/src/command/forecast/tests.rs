@@ -10,6 +10,7 @@ use super::{sizing, words};
 use crate::command::observe::Contents;
 use crate::forecast::{Change, Fleet, Model};
 use crate::record::about::{About, Server};
+use crate::record::copies::Layout;
 use crate::record::file::Recorded;
 use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
@@ -46,6 +47,8 @@ fn evidence() -> Evidence {
         trace: Trace::of("recording", text.as_bytes()).unwrap(),
         seen,
         prefixes: vec!["user:".to_owned(), "page:".to_owned()],
+        copies: 1,
+        layout: Layout::Apart,
         warnings: Vec::new(),
     }
 }
@@ -291,4 +294,24 @@ fn a_forecast_says_whether_the_database_can_take_it() {
             "{answer}"
         );
     }
+}
+
+#[test]
+fn a_recording_of_members_gets_the_table_of_layouts() {
+    let mut evidence = evidence();
+    (evidence.copies, evidence.layout) = (2, Layout::Members);
+    for server in &mut evidence.about.servers {
+        (server.memory, server.used, server.items) = (8e6, 3.6e6, 3_000.0);
+    }
+    let fleet = evidence.fleet().unwrap();
+    let layouts = super::Layouts::of_recording(&evidence, &fleet, Some(&Planned::Memory(0.15))).unwrap();
+    let answer = layouts.text(Some(110.0));
+    let rate = |row| percentages(&answer, row)[0].parse::<f64>().unwrap();
+    for row in ["now", "one machine down", "3 machines", "twice", "1 replica"] {
+        assert!((rate(row) - 90.0).abs() < 1.0, "{row}: {answer}");
+    }
+    assert!(
+        rate("0.15 times") < 60.0 && answer.contains("too many") && fits_a_terminal(&answer),
+        "{answer}"
+    );
 }

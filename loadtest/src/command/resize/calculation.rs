@@ -12,7 +12,7 @@ use crate::model::movement::{Spread, lost_share};
 use crate::number::count;
 use crate::program;
 use crate::report::change::Usual;
-use crate::report::survival::{Back, Survival, share, time};
+use crate::report::survival::{Back, Survival, reads, share, time};
 
 /// The speeds for which the time of a copy is given: items and bytes in a second. The slower one counts.
 const COPY_SPEEDS: [(f64, &str); 2] = [(1e5, "100,000 items a second"), (1.25e8, "1 Gbit/s")];
@@ -22,19 +22,19 @@ const MARGIN: f64 = 0.1;
 const ROUNDED: f64 = 0.9;
 
 /// A row of the table for a cold change.
-struct Cold {
+pub(super) struct Cold {
     /// The name of its hash.
-    name: String,
-    spread: Spread,
+    pub(super) name: String,
+    pub(super) spread: Spread,
 }
 
 pub(super) struct Calculation<'a> {
-    args: &'a ResizeArgs,
+    pub(super) args: &'a ResizeArgs,
     pub(super) site: Dashboard,
     pub(super) copies: u64,
-    memory: Memory,
+    pub(super) memory: Memory,
     /// The first has the user's hash, for which all other rows hold too.
-    cold: Vec<Cold>,
+    pub(super) cold: Vec<Cold>,
     pub(super) table: Survival,
 }
 
@@ -51,7 +51,7 @@ fn contradiction(site: &Dashboard) -> Option<&'static str> {
     }
 }
 
-fn servers(number: u64) -> String {
+pub(super) fn servers(number: u64) -> String {
     match number {
         1 => "one server".to_owned(),
         _ => format!("{} servers", count(number)),
@@ -127,11 +127,20 @@ impl<'a> Calculation<'a> {
 
     /// The share of the hits that a cold change loses.
     fn lost_hits(&self, spread: &Spread, from: u64, to: u64) -> f64 {
-        self.site.lost_hits(
-            self.lost_items(spread, from, to),
-            from.abs_diff(to),
-            self.args.from,
-        )
+        let (keys, some) = (self.lost_items(spread, from, to), from.abs_diff(to));
+        let lost = match to > from && self.copies == 1 {
+            true => self.site.lost_to_new_servers(keys, some, self.args.from),
+            false => self.site.lost_hits(keys, some, self.args.from),
+        };
+        self.with_last_replicas(lost, some, from.max(to))
+    }
+
+    /// Adds the hits of keys that have only one replica left, on `some` of `all` servers.
+    fn with_last_replicas(&self, lost: f64, some: u64, all: u64) -> f64 {
+        match self.copies > 1 && self.memory.is_full {
+            true => (lost + some as f64 * self.site.lost_with_last_replicas(self.copies, all)).min(1.0),
+            false => lost,
+        }
     }
 
     /// The share of the hits that the user's cold change loses.
@@ -140,13 +149,13 @@ impl<'a> Calculation<'a> {
     }
 
     /// The share of the hits that is lost if `some` of `all` servers restart empty.
-    fn lost_in_restart(&self, some: u64, all: u64) -> f64 {
+    pub(super) fn lost_in_restart(&self, some: u64, all: u64) -> f64 {
         // The busiest server's share includes that of a ring's largest server.
         let keys = match self.copies == 1 && (self.site.busiest.is_none() || all != self.args.from) {
             true => self.cold[0].spread.largest_share(some, all),
             false => lost_share(some, all, self.copies),
         };
-        self.site.lost_hits(keys, some, self.args.from)
+        self.with_last_replicas(self.site.lost_hits(keys, some, self.args.from), some, all)
     }
 
     /// `kept` is the share of the items for which there is room.
@@ -202,7 +211,7 @@ impl<'a> Calculation<'a> {
 
     /// A step is priced beside the fewest servers, where a consistent hash loses most. If the hash moves keys between
     /// the servers that stay, a small step loses no less than the whole change.
-    fn cold_steps(&self, spread: &Spread) -> Option<Steps> {
+    pub(super) fn cold_steps(&self, spread: &Spread) -> Option<Steps> {
         let (from, to, kept) = (self.args.from, self.args.to, self.memory.kept);
         let (all, fewest) = (from.abs_diff(to), from.min(to));
         let is_bearable = self.table.spare(self.site.hit_rate * kept)? >= 0.0;
@@ -229,7 +238,7 @@ impl<'a> Calculation<'a> {
     }
 
     /// The steps of a rolling restart of `all` servers, which have room for the share `kept` of the items.
-    fn restart_steps(&self, all: u64, kept: f64) -> Option<Steps> {
+    pub(super) fn restart_steps(&self, all: u64, kept: f64) -> Option<Steps> {
         self.table
             .spare(self.site.hit_rate * kept)
             .filter(|spare| *spare >= 0.0)?;
@@ -259,6 +268,7 @@ impl<'a> Calculation<'a> {
         let (from, to, mut advice) = (self.args.from, self.args.to, Vec::new());
         advice.extend((from != to).then(|| self.warm_advice()));
         advice.extend(self.order_advice());
+        advice.extend(self.replica_advice());
         match self.table.spare(self.site.hit_rate) {
             None => advice
                 .push("For safe steps, add --database with the reads a second that it can take.".to_owned()),
@@ -286,10 +296,7 @@ impl<'a> Calculation<'a> {
         }));
         advice.extend(self.memory.gain.clone());
         advice.push(self.assumptions());
-        advice.push(format!(
-            "For your own traffic: {} forecast --servers …",
-            program::name()
-        ));
+        advice.push(format!("For your own traffic: {} forecast", program::name()));
         advice
     }
 
@@ -317,7 +324,23 @@ impl<'a> Calculation<'a> {
         text
     }
 
-    fn warm_advice(&self) -> String {
+    /// What the replicas need, and what a stopped machine costs if servers evict. `None` without replicas.
+    pub(super) fn replica_advice(&self) -> Option<String> {
+        let (need, site) = (self.memory.replicas.as_ref()?, &self.site);
+        let more =
+            reads(site.lost_with_last_replicas(self.copies, self.args.from) * site.hit_rate * site.reads);
+        Some(match self.memory.is_full {
+            true => format!(
+                "{need} They evict replicas, so a stopped machine costs up to {more} more reads a second."
+            ),
+            false => format!(
+                "{need} If servers evict replicas, a stopped machine costs up to {more} more reads a second."
+            ),
+        })
+    }
+
+    /// The bytes of a warm change, its seconds, the speed that limits it, and whether the size of values is assumed.
+    pub(super) fn migration(&self) -> (f64, f64, &'static str, bool) {
         let [items, size] = self.copied();
         let [by_items, by_bytes] = [(items, COPY_SPEEDS[0]), (size, COPY_SPEEDS[1])]
             .map(|(amount, (speed, name))| (amount / speed, name));
@@ -328,6 +351,11 @@ impl<'a> Calculation<'a> {
         };
         let given = &self.args.dashboard;
         let is_assumed = given.bytes.or(given.value_size).is_none() && size >= items * 1024.0;
+        (size, seconds, speed, is_assumed)
+    }
+
+    fn warm_advice(&self) -> String {
+        let (size, seconds, speed, is_assumed) = self.migration();
         let mut text = format!(
             "Warm with {}, the router migrates {}{}: {} at {speed}.",
             self.cold[0].name,
@@ -348,7 +376,7 @@ impl<'a> Calculation<'a> {
     }
 
     /// Advice for a hash that places keys by the position in the server list.
-    fn order_advice(&self) -> Option<String> {
+    pub(super) fn order_advice(&self) -> Option<String> {
         let (from, to, Cold { name, spread }) = (self.args.from, self.args.to, &self.cold[0]);
         let movement = spread.movement(from, to);
         match to > from {
@@ -397,12 +425,17 @@ impl<'a> Calculation<'a> {
             Some(steps) if steps.servers == all => {
                 format!("The database can take a restart of all servers at once {fleet}.")
             }
-            Some(steps) if self.copies > 1 && steps.servers >= self.copies => format!(
-                "Restart one server at a time, which costs no hit. At the most, restart {} {fleet}.",
-                self.in_steps(steps)
-            ),
+            Some(steps) if self.copies > 1 && steps.servers >= self.copies && !self.memory.is_full => {
+                format!(
+                    "Restart one server at a time, which costs no hit. At the most, restart {} {fleet}.",
+                    self.in_steps(steps)
+                )
+            }
             Some(steps) => format!("Restart {} {fleet}.", self.in_steps(steps)),
             None if all != self.args.from => format!("After the change, no restart is safe {fleet}."),
+            None if self.copies > 1 && self.memory.is_full => {
+                format!("Not even one server may be lost {fleet}. Add memory, so that all replicas fit.")
+            }
             None => format!(
                 "Not even one server may be lost {fleet}. Keep replicas (`hearth router --copies {}`), or limit the \
                  misses with `hearth router --protect-database error` (not with Dalli 5).",

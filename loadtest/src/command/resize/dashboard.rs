@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use admin_api::forecast::Pool;
+
 use crate::model::item::item_len;
 use crate::model::limits::Dashboard;
 use crate::number::count;
@@ -14,8 +16,8 @@ pub(super) const KEY_LEN: f64 = 16.0;
 const VALUE_LEN: u64 = 1 << 10;
 const VALUE_LEN_MAX: u64 = 1 << 20;
 
-#[derive(Debug, Clone, clap::Args)]
-#[group(conflicts_with = "trace", requires_all = ["items", "rate", "hit_rate"], multiple = true)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
+#[group(conflicts_with = "trace", multiple = true)]
 pub(super) struct DashboardArgs {
     /// Items that the cache holds now, not counting replicas. Example: --items 3.5M
     #[arg(long, value_name = "N", value_parser = |text: &str| number(text, NUMBER_MAX), help_heading = HEADING)]
@@ -29,7 +31,7 @@ pub(super) struct DashboardArgs {
     /// Mean size of a value. A number alone means bytes. Example: --value-size 2KB [default: 1KB]
     #[arg(long, value_name = "SIZE", value_parser = value_size, help_heading = HEADING)]
     pub(super) value_size: Option<u64>,
-    /// Size of all items: `bytes` of `stats`, added up over all servers. Example: --bytes 3.4GiB [default: keys of 16 bytes, and --value-size]
+    /// Size of all items: `bytes` of `stats`, added up over all servers, so with replicas. Example: --bytes 3.4GiB [default: keys of 16 bytes, and --value-size]
     #[arg(long, value_name = "SIZE", value_parser = quantity::length::<u64, { u64::MAX }>, help_heading = HEADING)]
     pub(super) bytes: Option<u64>,
     /// Share of the reads that the busiest server gets. Example: --busiest 21% [default: servers are equally busy]
@@ -50,9 +52,52 @@ pub(super) struct DashboardArgs {
     /// Print only the table, without an example run
     #[arg(long, help_heading = HEADING)]
     pub(super) no_run: bool,
+    /// Print all advice and all assumptions below the table
+    #[arg(long, help_heading = HEADING)]
+    pub(super) details: bool,
+    /// Whether a running cluster has given the numbers.
+    #[arg(skip)]
+    pub(super) is_counted: bool,
 }
 
 impl DashboardArgs {
+    /// Refuses options that mean nothing without the three main numbers.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let main = [
+            ("--items", self.items),
+            ("--rate", self.rate),
+            ("--hit-rate", self.hit_rate),
+        ];
+        let missing = Vec::from_iter(
+            main.iter()
+                .filter(|(_, value)| value.is_none())
+                .map(|(name, _)| *name),
+        );
+        match missing.is_empty() || *self == Self::default() {
+            true => Ok(()),
+            false => Err(format!(
+                "your own numbers also need {}. To take them from a running cluster, leave out --from",
+                missing.join(", ")
+            )),
+        }
+    }
+
+    /// Takes the numbers that the user has not given from a running cluster, which is to have `copies` replicas.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
+    pub(super) fn complete(&mut self, pool: &Pool, copies: u64) {
+        let bytes = pool.item_bytes as f64 * copies as f64 / pool.copies.max(1) as f64;
+        if self.items.is_none() && self.value_size.is_none() {
+            self.bytes.get_or_insert(bytes as u64);
+        }
+        self.items.get_or_insert(pool.items);
+        self.rate.get_or_insert(pool.reads_per_second);
+        self.hit_rate.get_or_insert(pool.hit_rate);
+        self.evictions.get_or_insert(pool.evictions_per_second);
+        self.busiest
+            .get_or_insert(pool.busiest.max(1.0 / pool.servers.len() as f64));
+        self.is_counted = true;
+    }
+
     /// `None` if the user has given no figures.
     pub(super) fn site(&self) -> Option<Dashboard> {
         Some(Dashboard {

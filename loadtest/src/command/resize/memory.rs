@@ -11,6 +11,9 @@ use crate::report::survival::share;
 /// Servers whose items take the first share of their memory evict none. From the second on, any miss may be an eviction.
 const EVICTING: (f64, f64) = (0.5, 0.9);
 
+/// `--bytes` includes the replicas if it is at least this share of their values. Full servers have evicted some.
+const WITH_REPLICAS: f64 = 0.6;
+
 #[derive(Debug)]
 pub(super) struct Memory {
     /// The share of the items for which the table has room in the end.
@@ -27,6 +30,12 @@ pub(super) struct Memory {
     pub(super) room: Option<String>,
     /// Says what new memory can gain.
     pub(super) gain: Option<String>,
+    /// Whether the servers are known to be full.
+    pub(super) is_full: bool,
+    /// Says what the replicas need. `None` without replicas.
+    pub(super) replicas: Option<String>,
+    /// Whether the replicas fit only if `--bytes` includes them already.
+    pub(super) is_in_doubt: bool,
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "saturating")]
@@ -43,6 +52,9 @@ pub(super) fn percent_more(factor: f64) -> String {
 fn check(args: &ResizeArgs, site: &Dashboard, copies: u64, all: f64) -> Result<(), String> {
     let (given, stored) = (&args.dashboard, site.items * copies as f64);
     let items = match given.bytes {
+        Some(size) if size as f64 > all && copies > 1 => {
+            format!("items of {} with {copies} replicas", number::bytes(size))
+        }
         Some(size) if size as f64 > all => format!("items of {} in all", number::bytes(size)),
         None if all < stored * KEY_LEN.max(given.value_size.unwrap_or(0) as f64) => format!(
             "{} items of {}{}",
@@ -83,6 +95,38 @@ fn assumptions(args: &ResizeArgs, stored: f64, is_capped: bool) -> String {
 }
 
 impl Memory {
+    /// `counted` is the memory that the items take with their replicas, and `all` that of today's servers.
+    fn describe_replicas(&mut self, args: &ResizeArgs, copies: u64, counted: f64, all: Option<f64>) {
+        let (given, times) = (&args.dashboard, copies as f64);
+        let multiple = match copies {
+            2 => "twice".to_owned(),
+            _ => format!("{copies} times"),
+        };
+        if self.is_full {
+            self.fits = Some(false);
+            self.replicas = Some(format!(
+                "{copies} replicas need {multiple} the memory of one, and your servers are full."
+            ));
+            return;
+        }
+        let of_all = all.map_or_else(String::new, |all| format!(" of the {}", bytes(all)));
+        let mut text = format!(
+            "{copies} replicas need {}{of_all}, {multiple} the memory of one.",
+            bytes(counted)
+        );
+        if given.bytes.is_some() && given.value_size.is_none() && !given.is_counted {
+            let least = all.map(|all| all * args.to.min(args.from) as f64 / args.from as f64);
+            self.is_in_doubt = least.is_some_and(|least| times * counted > least);
+            self.fits = self.fits.filter(|_| !self.is_in_doubt);
+            text += &format!(
+                " If --bytes counts only one replica, they need {}{}.",
+                bytes(times * counted),
+                if self.is_in_doubt { " and do not fit" } else { "" }
+            );
+        }
+        self.replicas = Some(text);
+    }
+
     /// `hash` names the hash that causes the movement.
     pub(super) fn new(
         args: &ResizeArgs,
@@ -98,6 +142,13 @@ impl Memory {
         all.map_or(Ok(()), |all| check(args, site, copies, all))?;
         if args.dashboard.bytes.is_some_and(|size| (size as f64) < stored) {
             return Err("--bytes is less than a byte for each item. Give the sum of all servers".to_owned());
+        }
+        let given = &args.dashboard;
+        let is_one_replica = |(all, value): (u64, u64)| (all as f64) < WITH_REPLICAS * stored * value as f64;
+        if copies > 1 && given.bytes.zip(given.value_size).is_some_and(is_one_replica) {
+            return Err(format!(
+                "--bytes is too small for {copies} replicas of these items. Multiply it by {copies}, or leave it out"
+            ));
         }
         let counted = stored * item_bytes(args.dashboard.item_len(stored, is_cache_node), is_cache_node);
         let evicts = site.evictions.map(|evictions| evictions > 0.0);
@@ -118,7 +169,13 @@ impl Memory {
             lasting_hit_rate: [site.hit_rate; 2],
             room: None,
             gain: None,
+            is_full: evicts.unwrap_or(filled >= Some(EVICTING.1)),
+            replicas: None,
+            is_in_doubt: false,
         };
+        if copies > 1 {
+            memory.describe_replicas(args, copies, counted, all);
+        }
         if to > from {
             let evicting = ((filled.unwrap_or(1.0) - EVICTING.0) / (EVICTING.1 - EVICTING.0)).clamp(0.0, 1.0);
             let gain = evicting * (site.best_hit_rate(to / from) - site.hit_rate).max(0.0);
@@ -139,7 +196,9 @@ impl Memory {
         let (kept, evicted) = ((to / from / assumed).min(1.0), movement.evicted(assumed));
         memory.lasting_hit_rate[0] *= kept;
         memory.needed_bytes = peak * used / from;
-        memory.fits = filled.map(|filled| peak * filled <= 1.0);
+        memory.fits = filled
+            .map(|filled| peak * filled <= 1.0)
+            .filter(|fits| !(*fits && memory.is_in_doubt));
         if filled.is_some() || evicts.is_none() {
             (memory.kept, memory.evicted) = (kept, evicted);
         }
@@ -168,10 +227,10 @@ impl Memory {
                     "The items do not fit{when}: your servers evict already.{loss} Each server needs {more} more memory."
                 )
             }
-            (Some(_), _) if memory.fits == Some(true) && movement.is_exchange => {
+            (Some(_), _) if memory.fits != Some(false) && movement.is_exchange => {
                 format!("The items fit: each server needs {each} during the migration.{size}")
             }
-            (Some(left), _) if memory.fits == Some(true) => {
+            (Some(left), _) if memory.fits != Some(false) => {
                 format!("The items fit: they take {take} of the remaining {left}.{size}")
             }
             (Some(left), _) if kept < 1.0 => format!(

@@ -1,10 +1,12 @@
 //! `loadtest resize`: changes the number of servers cold and warm, with the same requests.
 
+mod brief;
 mod calculation;
 mod dashboard;
 mod measured;
 mod memory;
 mod plan;
+mod same_servers;
 mod site;
 mod way;
 
@@ -21,6 +23,7 @@ use self::plan::{Plan, is_installed};
 use self::site::Site;
 use self::way::Way;
 use super::refuse;
+use super::running::RunningArgs;
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::ratio;
@@ -39,8 +42,10 @@ const WIDTH: usize = 80;
 /// The arguments of `loadtest resize`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ResizeArgs {
-    /// Number of servers before the change. Example: --from 5
-    #[arg(long, value_name = "N", value_parser = quantity::count::<u64, 1, 1_000_000_000>)]
+    /// Number of servers before the change. Example: --from 5 [default: ask the running cluster for this and all other numbers]
+    #[arg(long = "from", id = "from", value_name = "N", value_parser = quantity::count::<u64, 1, 1_000_000_000>)]
+    given_from: Option<u64>,
+    #[arg(skip)]
     from: u64,
     /// Number of servers after the change. Example: --to 3
     #[arg(long, value_name = "N", value_parser = quantity::count::<u64, 1, 1_000_000_000>)]
@@ -71,19 +76,53 @@ pub(crate) struct ResizeArgs {
     out: PathBuf,
     #[command(flatten)]
     dashboard: DashboardArgs,
+    #[command(flatten)]
+    running: RunningArgs,
 }
 
 impl ResizeArgs {
+    /// Takes what the user has not given from the running cluster, if the command line asks for that.
+    fn complete(&mut self) -> Result<(), Exit> {
+        self.from = self.given_from.unwrap_or(0);
+        if self.given_from.is_some() && self.running.router.is_none() {
+            return Ok(());
+        } else if self.trace.is_some() {
+            return Err(wrong("--trace needs --from, and no --router".to_owned()));
+        }
+        let failed = |why: String| refuse(&format!("no numbers from the cluster: {why}"), Exit::RunError);
+        let pool = self
+            .running
+            .ask("Without a cluster, give --from")
+            .map_err(failed)?;
+        if pool.items < 1.0 {
+            return Err(failed("its servers hold no items".to_owned()));
+        }
+        self.from = pool.servers.len() as u64;
+        if self.given_from.is_some_and(|given| given != self.from) {
+            return Err(wrong(format!(
+                "the cluster has {} servers. Leave out --from",
+                self.from
+            )));
+        }
+        self.memory.get_or_insert(Bytes(pool.memory_bytes));
+        let copies = *self.copies.get_or_insert(pool.copies as u64);
+        self.dashboard.complete(&pool, copies);
+        // An example would start servers beside those that run, on what is probably a production machine.
+        self.dashboard.no_run |= !self.dry_run;
+        Ok(())
+    }
+
     fn check(&self) -> Result<(), String> {
+        self.dashboard.check()?;
         let is_replay = self.dashboard.items.is_none();
         if is_replay && self.from.max(self.to) > NODES_MAX as u64 {
             return Err(format!(
                 "a run has at most {NODES_MAX} servers in --from and --to. For more, give --items, --rate and --hit-rate"
             ));
         }
-        if is_replay && self.from == self.to {
+        if is_replay && self.from == self.to && self.memory.is_none() && self.copies.is_none() {
             return Err(format!(
-                "--from and --to are both {}, so no server changes",
+                "--from and --to are both {}, so no server changes. Add --memory or --copies to compare those",
                 self.to
             ));
         }
@@ -123,8 +162,10 @@ fn memory(text: &str) -> Result<Bytes, String> {
 }
 
 /// Runs the change both ways and prints what it cost.
-pub(crate) fn main(args: &ResizeArgs) -> Exit {
-    resize(args).unwrap_or_else(|exit| exit)
+pub(crate) fn main(mut args: ResizeArgs) -> Exit {
+    args.complete()
+        .and_then(|()| resize(&args))
+        .unwrap_or_else(|exit| exit)
 }
 
 fn wrong(why: String) -> Exit {
@@ -135,6 +176,7 @@ fn resize(args: &ResizeArgs) -> Result<Exit, Exit> {
     args.check().map_err(wrong)?;
     match args.dashboard.site() {
         Some(site) => of_site(args, &Calculation::new(args, site).map_err(wrong)?),
+        None if args.from == args.to => same_servers::compare(args),
         None => of_trace(args, &Plan::new(args).map_err(wrong)?),
     }
 }
@@ -203,9 +245,14 @@ fn of_trace(args: &ResizeArgs, plan: &Plan<'_>) -> Result<Exit, Exit> {
 
 /// Prints the table at once, and then runs an example.
 fn of_site(args: &ResizeArgs, calculation: &Calculation<'_>) -> Result<Exit, Exit> {
-    if !args.json && super::print(&calculation.table.text()) != Exit::Pass {
+    let text = match args.dashboard.details {
+        true => lines(&brief::verdict(calculation)) + "\n" + &calculation.table.text(),
+        false => brief::text(calculation),
+    };
+    if !args.json && super::print(&text) != Exit::Pass {
         return Err(Exit::RunError);
     }
+    let site = &calculation.site;
     let mut facts = json!({
         "copies": calculation.copies,
         "memory_bytes": args.memory.map(|memory| memory.0),
@@ -213,6 +260,15 @@ fn of_site(args: &ResizeArgs, calculation: &Calculation<'_>) -> Result<Exit, Exi
         "trace": null,
         "requests": null,
         "seconds_after": null,
+        "verdict": brief::verdict(calculation),
+        "numbers": {
+            "items": site.items,
+            "rate": site.reads,
+            "hit_rate": site.hit_rate,
+            "bytes": args.dashboard.bytes,
+            "evictions": site.evictions,
+            "busiest": site.busiest,
+        },
         "calculated": calculation.json(),
     });
     let planned = (!args.dashboard.no_run && args.from != args.to).then(|| plan_example(args, calculation));

@@ -11,7 +11,7 @@ use crate::model::item::OVERHEAD_BYTES_MAX;
 use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
-use crate::record::copies::Copies;
+use crate::record::copies::{Copies, Layout};
 use crate::record::file::Recorded;
 use crate::runner::recorded_memory_bytes;
 use crate::scenario::Scenario;
@@ -43,10 +43,11 @@ const DIFFERENCE: f64 = 0.03;
 /// The requests and the servers of all runs.
 pub(super) struct Plan<'a> {
     args: &'a ResizeArgs,
+    layout: Layout,
     pub(super) trace: String,
     pub(super) requests: u64,
     pub(super) copies: u64,
-    recorded_copies: Copies,
+    pub(super) recorded_copies: Copies,
     pub(super) memory_bytes: u64,
     /// The server to start instead of cache-node.
     pub(super) program: Option<PathBuf>,
@@ -103,6 +104,11 @@ impl<'a> Plan<'a> {
         }
         Ok(Self {
             args,
+            // Who asks what replicas would do to the hit rate, would run members.
+            layout: match args.from == args.to && copies > 1 && recorded.copies == Copies::One {
+                true => Layout::Members,
+                false => recorded.layout,
+            },
             trace: path.display().to_string(),
             requests,
             copies,
@@ -112,6 +118,11 @@ impl<'a> Plan<'a> {
             is_recording: !recorded.seen.is_empty(),
             about: recorded.about,
         })
+    }
+
+    /// Whether the trace is a recording that describes its servers.
+    pub(super) const fn names_servers(&self) -> bool {
+        self.about.is_some()
     }
 
     /// The hash of the runs, unless the user names one.
@@ -140,7 +151,7 @@ impl<'a> Plan<'a> {
         way.scenario(
             self.args,
             &settings,
-            self.copies,
+            (self.copies, self.layout),
             self.memory_bytes,
             self.program.as_deref(),
         )
@@ -156,9 +167,11 @@ impl<'a> Plan<'a> {
             "Each run {} {} requests of {trace}. Each {} has {}.",
             if self.args.dry_run { "simulates" } else { "sends" },
             count(self.requests),
-            self.program
-                .as_ref()
-                .map_or("server".into(), |program| program.to_string_lossy()),
+            match (&self.program, self.layout) {
+                (Some(program), _) => program.to_string_lossy(),
+                (None, Layout::Members) => "member".into(),
+                (None, Layout::Apart) => "server".into(),
+            },
             bytes(self.memory_bytes)
         )
     }
@@ -267,16 +280,10 @@ impl<'a> Plan<'a> {
         let is_tight = about.sum(|server| server.used) * servers as f64
             > TIGHT * about.sum(|server| server.memory + server.flash) * self.args.to as f64;
         if is_tight || about.sum(|server| server.evictions) > 0.0 {
-            let lasting = match self.recorded_copies {
-                Copies::One => format!(
-                    " For the lasting effect, run `{name} forecast --recording {}`.",
-                    self.trace
-                ),
-                _ => String::new(),
-            };
             notes.push(format!(
                 "Memory limits the hit rate of these servers, and the replay shows only the first time after the \
-                 change.{lasting}"
+                 change. For the lasting effect, run `{name} forecast --recording {}`.",
+                self.trace
             ));
         }
         notes

@@ -14,6 +14,7 @@ use crate::model::limits::Dashboard;
 use crate::model::scale::Purpose;
 use crate::model::site::mean_life;
 use crate::number::{count, percent, short_count, whole};
+use crate::record::copies::Layout;
 use crate::runner::{self, Meter, Prepared};
 use crate::scenario::{KEYS_MAX, NODES_MAX, Scenario};
 use crate::workload::fit::{ALPHA, Cause, Fit, Numbers};
@@ -230,7 +231,13 @@ impl<'a> Site<'a> {
             ttl = ttl.map_or_else(String::new, |ttl| format!("ttl = \"{}s\"", ttl.as_secs())),
         );
         let program = self.args.program.as_deref();
-        way.scenario(self.args, &settings, self.copies, self.memory_bytes, program)
+        way.scenario(
+            self.args,
+            &settings,
+            (self.copies, Layout::Apart),
+            self.memory_bytes,
+            program,
+        )
     }
 
     /// Says what the workload has that the user did not give.

@@ -5,6 +5,7 @@ use std::path::Path;
 use cluster::HashKind;
 
 use super::ResizeArgs;
+use crate::record::copies::Layout;
 use crate::scenario::{self, Overrides, Scenario};
 
 /// One way to change the servers.
@@ -54,27 +55,34 @@ impl Way {
         &self,
         args: &ResizeArgs,
         settings: &str,
-        copies: u64,
+        (copies, layout): (u64, Layout),
         memory_bytes: u64,
         program: Option<&Path>,
     ) -> Result<Scenario, String> {
         let (Self { name, hash, is_warm }, from, to) = (self, args.from, args.to);
         let program =
             program.map(|path| format!(", program = {}", toml::Value::from(&*path.to_string_lossy())));
+        let has_members = layout == Layout::Members && *hash == HashKind::Rendezvous && program.is_none();
+        let (action, servers) = (
+            if to > from { "add_node" } else { "remove_node" },
+            from.abs_diff(to),
+        );
+        let event =
+            (servers > 0).then(|| format!(r#"{{ at = "after", do = "{action}", count = {servers} }}"#));
         let text = format!(
             r#"name = "{name}"
             description = "From {from} to {to} servers, {name}"
-            event = [{{ at = "after", do = "{action}", count = {servers} }}]
+            event = [{event}]
             threshold = [{{ expr = "mismatches == 0" }}, {{ expr = "stale_reads == 0" }}]
             {settings}
             [cluster]
             nodes = {from}
+            members = {has_members}
             copies = {copies}
             router = {{ warm = {is_warm} }}
             hash = "{hash}"
             node = {{ memory = "{mebibytes}MiB"{program} }}"#,
-            action = if to > from { "add_node" } else { "remove_node" },
-            servers = from.abs_diff(to),
+            event = event.unwrap_or_default(),
             mebibytes = memory_bytes.div_ceil(1 << 20),
             program = program.unwrap_or_default(),
         );

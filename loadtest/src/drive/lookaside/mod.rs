@@ -290,6 +290,8 @@ pub struct Lookaside {
     /// `None` unless the requests are those of a trace with times.
     trace_time: Option<TraceTime>,
     script: Arc<Script>,
+    /// The connections to those members that have clients now. Empty for other clusters.
+    machine_lines: Vec<usize>,
     preload: Option<Preload>,
     warm_start: Option<WarmStart>,
     /// The place in `script.held` of the next item that is read to keep it.
@@ -361,6 +363,7 @@ impl Lookaside {
             early: setup.early,
             trace_time: None,
             script: Arc::default(),
+            machine_lines: Vec::new(),
             preload: None,
             warm_start: None,
             next_kept: None,

@@ -92,7 +92,7 @@ impl Lookaside {
     }
 
     pub(super) fn send_get(&mut self, ticket: Ticket, now: Nanos, lines: &mut impl Lines<Ticket>) {
-        let line = self.line(ticket.key);
+        let line = self.line_of_get(ticket.key, ticket.get);
         self.name(ticket.key, ticket.version);
         match self.fill {
             Fill::Lease => lines.get_or_lease(line, &self.named, self.lease_seconds(), ticket, now),
@@ -132,7 +132,7 @@ impl Lookaside {
         }
         let mut rest = &batch[..];
         while let Some(request) = rest.first() {
-            let line = self.line(request.key);
+            let line = self.line_of_get(request.key, self.issued);
             let target = self.lines_of(request.key);
             let together = rest
                 .iter()
@@ -264,15 +264,39 @@ impl Lookaside {
         }
     }
 
+    /// Spreads the requests over these connections to members.
+    pub(crate) fn use_machines(&mut self, lines: Vec<usize>) {
+        self.machine_lines = lines;
+    }
+
     /// Picks the key's connection. All requests for a key use the same one, which keeps them in order.
     pub(super) fn line(&self, key: u32) -> usize {
-        let lines = self.lines_of(key);
+        self.line_by(key, key.into())
+    }
+
+    /// The clients of all members read every key, so there the get with this number has a connection of its own choice.
+    fn line_of_get(&self, key: u32, number: u64) -> usize {
+        self.line_by(
+            key,
+            if self.machine_lines.is_empty() {
+                key.into()
+            } else {
+                !number
+            },
+        )
+    }
+
+    fn line_by(&self, key: u32, choice: u64) -> usize {
         #[expect(
             clippy::cast_possible_truncation,
             reason = "a remainder below the number of lines"
         )]
-        let place = (mix(u64::from(key)) % lines.len().max(1) as u64) as usize;
-        lines.start + place
+        let place = |lines: usize| (mix(choice) % lines.max(1) as u64) as usize;
+        let lines = self.lines_of(key);
+        match self.machine_lines.len() {
+            0 => lines.start + place(lines.len()),
+            count => self.machine_lines[place(count)],
+        }
     }
 
     fn lines_of(&self, key: u32) -> &Range<usize> {
