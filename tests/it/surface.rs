@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, io::Read as _, path::Path, time::Duration};
 
 use serde_json::Value;
 use tests::{
-    eventually,
+    eventually, ports,
     process::{Process, Program, run_to_end},
     scrape,
 };
@@ -76,6 +76,13 @@ fn loadtest_keeps_its_subcommands_and_flags() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn serve_and_init_keep_their_flags() {
+    assert!(!has_flag(Program::Hearth, "serve --removed"));
+    assert_flags_kept(Program::Hearth, "hearth");
+}
+
 /// Whether the server has the route `METHOD PATH`. The reply to `OPTIONS` lists the methods, and changes nothing.
 fn has_route(server: &Process, line: &str) -> bool {
     let (method, path) = line.split_once(' ').expect("a method and a path");
@@ -97,6 +104,19 @@ fn the_admin_ports_keep_their_routes() {
         assert!(!has_route(server, "GET /removed") && !has_route(server, "POST /healthz"));
         assert_kept(saved("routes.txt", name), |line| has_route(server, line));
     }
+}
+
+#[test]
+fn a_member_keeps_its_routes() {
+    let state = tempfile::tempdir().expect("a folder");
+    let [clients, admin, server] = [(); 3].map(|()| ports::unused());
+    let addresses = format!("-l 127.0.0.1 -p {clients} --advertise 127.0.0.1:{admin}");
+    let line = format!("serve -m 16 --persist off {addresses} --server-args=-p{server} --state");
+    let mut args = Vec::from_iter(line.split(' '));
+    args.push(state.path().to_str().expect("a plain path"));
+    let member = Process::start(Program::Hearth, &args);
+    assert!(!has_route(&member, "POST /member"));
+    assert_kept(saved("routes.txt", "hearth"), |line| has_route(&member, line));
 }
 
 /// `METRIC` for each metric of the server, and `METRIC LABEL` for each of its labels.
