@@ -459,6 +459,20 @@ async fn write_unsure(store: &impl Store) -> Swap {
     unsure
 }
 
+#[tokio::test]
+async fn the_line_and_the_routers_that_members_stored_are_understood() {
+    let folder =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-5");
+    let store = Own::open(Some((&host::disk::Disk::start().unwrap(), &folder)));
+    let prefix = "/hearth/default/";
+    let found = store.read(prefix).await.unwrap();
+    assert_eq!(super::term::line_of(prefix, &found).unwrap().number, 1);
+    let view = View::read(prefix, &found).unwrap();
+    let levels = view.routers.values().map(|router| router.record.knows);
+    assert_eq!(Vec::from_iter(levels), [9, 9, 9]);
+    assert_eq!(view.rings["main"].record.new.len(), 3);
+}
+
 /// The stored records for this compatibility test are described in `tests/stored/router/README.md`.
 #[tokio::test]
 async fn the_records_that_an_earlier_release_stored_are_understood() {

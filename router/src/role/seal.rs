@@ -43,7 +43,26 @@ impl Seal {
 
 #[cfg(test)]
 mod tests {
+    use control::internal::role::Post;
+
     use super::{Seal, Token};
+
+    #[test]
+    fn the_stored_item_opens_and_one_of_a_later_format_does_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let token = folder.path().join("token");
+        std::fs::write(&token, "0123456789abcdef\n").unwrap();
+        let seal = Seal(Some(Token::new(&token).unwrap()));
+        let stored = include_str!("../../../tests/stored/coordinator-item-1/item");
+        let post: Post = seal.open(stored).unwrap();
+        assert_eq!(post.claim.address.as_deref(), Some("127.0.0.2:9311"));
+        assert_eq!((post.claim.term.number, post.routers.len()), (2, 3));
+
+        let mut later = serde_json::to_value(&post).unwrap();
+        assert_eq!(later["format"], "1");
+        later["format"] = "2".into();
+        assert_eq!(seal.open::<Post>(&seal.close(&later).unwrap()), None);
+    }
 
     #[test]
     fn only_the_same_token_opens_an_unchanged_message() {

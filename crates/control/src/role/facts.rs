@@ -144,8 +144,18 @@ impl Report {
 /// The item on the servers. It can be old, so it only raises a term or names routers to ask.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Post {
+    #[serde(default)]
+    pub(super) format: PostFormat,
     pub claim: Claim,
     pub routers: BTreeSet<String>,
+}
+
+/// An item of another format does not parse, so routers ignore it. 0.4.0 writes the first one without this field.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum PostFormat {
+    #[default]
+    #[serde(rename = "1")]
+    First,
 }
 
 /// What a changed `--coordinator` demands. An unchanged value demands nothing.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordination::internal::{Origin, Term};
 
-use super::facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Report, Standing};
+use super::facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, PostFormat, Report, Standing};
 
 /// Routers that boot together with `own` have found each other within this time.
 const ESTABLISHED_AFTER_MS: u64 = 60_000;
@@ -187,5 +187,9 @@ pub fn post(me: &Report, found: Option<&Post>) -> Option<Post> {
     }
     routers.extend(me.routers.iter().cloned());
     let routers = routers.into_iter().take(ADDRESSES_MAX).collect();
-    Some(Post { claim, routers })
+    Some(Post {
+        format: PostFormat::First,
+        claim,
+        routers,
+    })
 }
