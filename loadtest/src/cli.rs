@@ -28,22 +28,21 @@ const ALONE: &str = "Without a command: the same as `loadtest demo`.";
 
 /// The end of the help of `hearth`.
 const EXAMPLES_INSTALLED: &str = "\
-Without a command: this help. Start with `hearth playground`.
+Without a command: this help. The manual begins at docs/README.md.
 
 Examples:
-  hearth playground                      a cluster to try the commands on
-  hearth serve --join A,B,C --admin-token FILE -m 1024
-                                         on each machine of a real cluster
-  hearth init                            then once, on any of them
-  hearth resize --from 5 --to 3          what does it cost, cold and warm?
+  hearth demo                            see what a resize costs
   hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
                                          will my database survive it?
-  export HEARTH_ROUTER=10.0.0.9:9311     the admin address of any router
+  hearth serve --join A,B,C --admin-token FILE -m 1024
+                                         on each machine of a cluster
+  hearth init                            then once, on any of them
+                                         (clients connect to 127.0.0.1:11211)
   hearth status                          is all well?
-  hearth add cache4=10.0.0.4:11211       add a server without losing hits
-  hearth remove cache4 --dry-run         do the others have room?
+  hearth wait --safe                     may the next machine reboot?
+  hearth remove web3                     retire a machine without losing hits
+  hearth top                             which keys are hot?
   hearth delete --prefix shop:           delete all keys with this prefix
-  hearth run builtin:resize --dry-run    simulate a resize
   hearth forecast                        what would more memory give?
 
 Exit codes:
@@ -84,17 +83,21 @@ How to write a scenario: docs/reference/scenarios.md";
 
 /// The headings of the help, each with its commands. The operator's commands stand under the one at `OPERATE`, and
 /// all others under the last.
-const TASKS: [(&str, &[&str]); 7] = [
-    ("Try it", &["playground", "demo"]),
-    ("Start a cluster", &["serve", "init", "cache-node", "router"]),
+const TASKS: [(&str, &[&str]); 8] = [
+    ("See what a resize costs", &["demo", "resize", "forecast"]),
+    ("Start a cluster", &["serve", "init"]),
     ("Operate a cluster", &[]),
     (
-        "Measure cold against warm",
-        &["resize", "run", "list", "check", "compare", "report", "explain"],
+        "Separate routers and servers",
+        &["cache-node", "router", "playground"],
+    ),
+    (
+        "Load tests",
+        &["run", "list", "check", "compare", "report", "explain"],
     ),
     (
         "Examine running servers",
-        &["forecast", "record", "trace", "bench", "topology"],
+        &["record", "trace", "bench", "topology"],
     ),
     ("For scripts and containers", &["ask", "leave"]),
     ("Help", &["completions", "man"]),
