@@ -387,22 +387,22 @@ def speed_ratio(ratio: float) -> str:
 
 
 def compare_all(ours: Server, peers: Sequence[Server], modes: Sequence[str], rounds: int, setting: str = "") -> None:
-    """One table of `modes` for each peer. `setting` ends its title."""
+    """A table of `modes`, with the ratios to each peer. `setting` ends its title."""
     cost_tables({mode: compare([ours, *peers], mode, rounds) for mode in modes}, setting)
 
 
 def cost_tables(runs: dict[str, dict[str, Any]], setting: str) -> None:
-    """One table for each peer, from the figures that `compare` has returned for each mode."""
+    """A table with the ratios to each peer, from the figures that `compare` has returned for each mode."""
     ours, *peers = (target["name"] for target in next(iter(runs.values()))["targets"])
-    for place, peer in enumerate(peers):
-        rows = []
-        for mode, figures in runs.items():
-            pair, ratio = (figures["targets"][0], figures["targets"][place + 1]), figures["ratios"][place]
-            cpu = [f"{target['server_cpu_us_per_request']:.1f}" for target in pair]
-            speed = [f"{float(format(target['requests_per_second'], '.3g')):,.0f}" for target in pair]
-            rows.append([LABELS[mode], *cpu, cost_ratio(ratio["cpu"]), *speed, speed_ratio(ratio["throughput"])])
-        header = ["request", f"CPU µs, {ours}", peer, "ratio", f"requests/s, {ours}", peer, "ratio"]
-        table(f"CPU time per request and requests per second, compared with {peer}{setting}", header, rows)
+    rows = []
+    for mode, figures in runs.items():
+        target, ratios = figures["targets"][0], figures["ratios"]
+        cpu = [f"{target['server_cpu_us_per_request']:.1f}", *(cost_ratio(ratio["cpu"]) for ratio in ratios)]
+        rate = f"{float(format(target['requests_per_second'], '.3g')):,.0f}"
+        rows.append([LABELS[mode], *cpu, rate, *(speed_ratio(ratio["throughput"]) for ratio in ratios)])
+    compared = [f"ratio to {peer}" for peer in peers]
+    header = ["request", "CPU µs", *compared, "requests/s", *compared]
+    table(f"CPU time per request and requests per second of {ours}{setting}", header, rows)
 
 
 def table(title: str, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:

@@ -44,7 +44,7 @@ def remove_a_server(engine: Engine, name: str) -> None:
     assert all(client.set(key, b"value") == b"STORED" for key in KEYS)
     stranger = router.attempt("env", "-u", "HEARTH_ADMIN_TOKEN_FILE", "hearth", "remove", "node3", "--yes")
     assert stranger.returncode == 2 and "token" in stranger.stdout, stranger.stdout
-    status, remove = (line.partition(" exec router ")[2].split() for line in recipe("start/install.md", "docker compose")[1:])
+    status, remove = (line.partition(" exec router ")[2].split() for line in recipe("start/deployments.md", "docker compose")[1:])
     wait("all is well", lambda: router.attempt(*status).returncode == 0)
     # The reader answers the question with yes.
     router.execute(*remove, "--yes")

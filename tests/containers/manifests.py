@@ -102,7 +102,7 @@ def a_pod_of_bitnamis_chart_keeps_its_items_on_a_volume(engine: Engine) -> None:
 
 
 def the_manuals_commands_start_a_server_and_a_router(engine: Engine) -> None:
-    commands = [line for line in recipe("start/install.md", "docker run") if line.startswith("docker run")]
+    commands = [line for line in recipe("start/deployments.md", "docker run") if line.startswith("docker run")]
     node, router = (command.removeprefix("docker run -p 11211:11211 hearth ").split() for command in commands)
     with engine.server(IMAGE, *node) as first, engine.server(IMAGE, *node) as second:
         hosts = [f"--add-host=cache1:{first.address}", f"--add-host=cache2:{second.address}"]

@@ -69,11 +69,12 @@ def talk(machine: Container, socket: str, requests: str, groups: str) -> str:
 
 def the_units_keep_items_offer_sockets_and_read_the_users_of_root(engine: Engine) -> None:
     machine, root = boot(engine)
-    machine.execute(*recipe("start/install.md", "enable --now hearth-cache-node")[0].removeprefix("sudo ").split())
+    machine.execute(*recipe("operate/production.md", "enable --now hearth-cache-node")[-1].split())
     wait_until_ready(machine, NODE, 9111)
     wait_until_ready(machine, ROUTER, 9311)
 
-    (root / f"etc/default/{NODE}").write_text(recipe("start/install.md", "CACHE_NODE_FLAGS=")[0] + "\n")
+    flags = recipe("operate/production.md", "CACHE_NODE_FLAGS=")[0].replace("10.0.0.1", "127.0.0.1")
+    (root / f"etc/default/{NODE}").write_text(flags + "\n")
     restart(machine, NODE, 9111)
     assert "STORED" in machine.execute(*ASK, "set kept 0 0 5\r\nvalue\r\n")
     restart(machine, NODE, 9111)
@@ -125,7 +126,9 @@ def the_node_restores_what_it_saved_as_a_dynamic_user(engine: Engine) -> None:
 
 def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(engine: Engine) -> None:
     (first, first_root), (second, second_root) = boot(engine), boot(engine)
-    first.execute(*recipe("start/install.md", "apt install")[1].removeprefix("sudo ").split())
+    page = "operate/serve.md"
+    enable, init = recipe(page, "systemctl enable")[0], recipe(page, "hearth init")[0]
+    first.execute(*enable.split())
     wait_until_ready(first, MEMBER, 9311)
     assert "STORED" in first.execute(*ASK, "set alone 0 0 5\r\nvalue\r\n")
     restart(first, MEMBER, 9311)
@@ -133,10 +136,8 @@ def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(en
     assert (first_root / "var/lib/hearth/member.json").is_file()
     first.execute("systemctl", "stop", MEMBER)
 
-    page = "operate/production.md"
-    first.execute("bash", "-c", recipe(page, "openssl rand")[0])
+    first.execute("bash", "-c", " && ".join(recipe(page, "openssl rand")))
     flags = recipe(page, "SERVE_FLAGS")[0].replace("10.0.0.1,10.0.0.2,10.0.0.3", f"{first.address},{second.address}")
-    enable, init = recipe(page, "hearth init")
     (second_root / "etc/hearth/admin-token").write_text((first_root / "etc/hearth/admin-token").read_text())
     second.execute("sh", "-c", "chgrp hearth /etc/hearth/admin-token && chmod 640 /etc/hearth/admin-token")
     for machine, root in (first, first_root), (second, second_root):

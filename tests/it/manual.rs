@@ -106,16 +106,8 @@ fn every_page_is_in_the_summary() {
     let names = all
         .iter()
         .filter_map(|page| page.strip_prefix(&docs).ok()?.to_str());
-    // These pages are for contributors. ARCHITECTURE.md and CONTRIBUTING.md lead to them.
-    let others = [
-        "SUMMARY.md",
-        "decisions/",
-        "model/",
-        "how-it-works/simulation.md",
-        "reference/stored-formats.md",
-    ];
     let missing: Vec<&str> = names
-        .filter(|name| !others.iter().any(|start| name.starts_with(start)))
+        .filter(|name| *name != "SUMMARY.md")
         .filter(|name| !summary.contains(&format!("]({name})")))
         .collect();
     assert!(missing.is_empty(), "not in SUMMARY.md: {missing:?}");

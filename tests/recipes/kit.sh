@@ -155,6 +155,11 @@ servers() { # servers IP:PORT…: starts a cache-node at each address
   done
 }
 
+member() { # member [OPTION…]: starts a cluster of one machine, on the default ports
+  enter "hearth serve -t 1 --state $PWD/member --persist off $* &"
+  eventually prints STORED ask 11211 'set ready 0 0 3' yes
+}
+
 stop() { # stop JOB [SIGNAL]: ends a process, such as $!, and waits for it
   kill "-${2:-TERM}" "$1"
   wait "$1" || true

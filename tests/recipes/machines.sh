@@ -24,6 +24,24 @@ found_cluster() { # found_cluster WORDS: runs a block with the line for each mac
   on 3 hearth status >/dev/null
 }
 
+boot_member() { # boot_member NUMBER: starts the manual's line there
+  on "$1" hearth serve --join 10.0.0.1,10.0.0.2,10.0.0.3 --admin-token /etc/hearth/admin-token -m 64 -t 1 >>"$WORK/output.web$1" 2>&1 &
+}
+
+three_members() {
+  install -D -m 600 <(openssl rand -hex 32) /etc/hearth/admin-token
+  for number in 1 2 3; do boot_member $number; done
+  eventually on 1 hearth init
+  on 1 hearth wait --safe --within 90s >/dev/null 2>&1
+}
+
+switch_off() { # switch_off NUMBER SIGNAL
+  ip netns pids "web$1" | xargs kill "-$2"
+  eventually is_off "$1"
+}
+
+is_off() { [ -z "$(ip netns pids "web$1")" ]; }
+
 shares_keys() { # shares_keys PORT: a value that one machine stores is read at another
   prints STORED on 1 nc -N 127.0.0.1 "$1" < <(printf 'set shared 0 0 5\r\nvalue\r\n')
   prints value on 3 nc -N 127.0.0.1 "$1" < <(printf 'get shared\r\n')

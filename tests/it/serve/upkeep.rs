@@ -124,7 +124,8 @@ esac
 #[test]
 #[ignore = "needs a shell and its tools"]
 fn the_manuals_rolling_reboot_loses_no_key() {
-    let page = fs::read_to_string(root().join("docs/operate/rolling-reboot.md")).expect("the page");
+    let page = root().join("docs/operate/maintain-machines.md");
+    let page = fs::read_to_string(page).expect("the page");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("bash\n"));
     let script = blocks.find(|block| block.contains("hearth wait --safe"));
     let mut site = Site::warm(&[1, 2, 3]);

@@ -1,15 +1,13 @@
 # shellcheck shell=bash
-run 'router -p 11311'
-misses() { ask 11311 "get user:$RANDOM"{1..200} >/dev/null && "$@"; }
+member
+misses() { ask 11211 "get user:$RANDOM"{1..200} >/dev/null && "$@"; }
 eventually misses prints 'Misses.*stored' hearth status
-run 'hearth status'
-says 'Misses.*stored'
 # A kind of keys gets its name after many of them.
 eventually misses prints 'user:.*[Nn]ot stored yet' hearth top --once
 while misses true; do sleep 0.2; done &
 run 'hearth top'
-says 'user:.*[Nn]ot stored yet'
+says 'Misses.*stored' 'user:.*[Nn]ot stored yet'
 
-while ask 11311 'set doomed 0 0 1' x 'delete doomed' >/dev/null; do sleep 0.2; done &
+while ask 11211 'set doomed 0 0 1' x 'delete doomed' >/dev/null; do sleep 0.2; done &
 start 'watch deletions'
 eventually has_said 'type=deleted key=doomed'

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-run 'router -p 11311'
-prints STORED ask 11311 'set greeting 0 0 5' hello
+member
+prints STORED ask 11211 'set greeting 0 0 5' hello
 run 'hearth key'
 says 'All is well' hello pending
 

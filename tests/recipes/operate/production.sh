@@ -1,5 +1,11 @@
 # shellcheck shell=bash
 needs openssl
+start playground
+eventually has_said 'http://127.0.0.1:9311.*hearth add'
+eventually prints STORED ask 11311 'set ready 0 0 3' yes
+prints '<html' curl -fsS http://127.0.0.1:9311/
+stop $! INT
+
 private /etc
 private /var/lib
 # The package makes these.
@@ -21,9 +27,9 @@ start_service() { # start_service NAME: runs the command of the unit, with the o
   enter "$(sed -n 's,^ExecStart=/usr/bin/,,p' "$ROOT/ops/systemd/$1.service") &"
 }
 
-for words in 'openssl rand' SERVE_FLAGS 'hearth init'; do elsewhere "$words" tests/containers/units.py; done
+new_token() { install -m 640 -g hearth <(openssl rand -hex 32) /etc/hearth/admin-token; }
 
-run 'openssl rand'
+new_token
 block '"pools"' >/etc/hearth/router.json
 for machine in 1 2 3; do
   become $machine
@@ -47,7 +53,7 @@ all_is_well
 eventually has_keys 11312
 
 # A new token needs no restart, and an added server costs no hit.
-run 'openssl rand'
+new_token
 servers 10.0.0.4:11211
 enter 'hearth add web4=10.0.0.4:11211 --router 10.0.0.2:9311'
 has_keys 11311
@@ -70,12 +76,49 @@ store_keys 11312
 has_keys 11313
 stop_all
 
-# shellcheck source=tests/recipes/chart.sh
-. "$ROOT/tests/recipes/chart.sh"
-block REGISTRY >production.yml
-run 'helm install' '/^helm/!d'
-says 'kind: Service metadata:[^:]* name: cache ' 'kind: Deployment metadata:[^:]* name: cache-router ' REGISTRY/hearth \
-  '--coordinator=kubernetes' '--admin-token=' 'kind: NetworkPolicy' 'kind: PodMonitor' \
-  'alert: RequestsFail' 'alert: BackendNearLimit' 'alert: RouterDown'
-enter 'helm upgrade cache hearth-VERSION.tgz --reuse-values --set "router.copies=2,nodes.extraArgs={--ttl-jitter=0}"'
-says '"copies": ?2' '--ttl-jitter=0'
+# The steps of maintenance need a network for each machine.
+unset HEARTH_ROUTER HEARTH_ADMIN_TOKEN_FILE
+for number in 1 2 3 4 5; do ip address delete "10.0.0.$number/32" dev lo; done
+# shellcheck source=tests/recipes/machines.sh
+. "$ROOT/tests/recipes/machines.sh"
+machine 4
+addresses 10.0.0.100
+ip route add 10.0.0.0/24 dev bridge0
+
+boot() { # boot NUMBER ADDRESS COORDINATOR: starts its server and its router, as the job `$!`
+  {
+    on "$1" hearth cache-node -t 1 -l "$2" &
+    on "$1" hearth router -t 1 -l "$2" -p 11311 --admin "$2:9311" --admin-token /etc/hearth/admin-token --state "$PWD/state$1" \
+      --sharded web1=10.0.0.1:11211,web2=10.0.0.2:11211,web3=10.0.0.3:11211 --copies 2 --coordinator "$3" &
+    wait
+  } >>"$WORK/output.web$1" 2>&1 &
+}
+at() { printf 's|^(hearth [^#]*).*|on %s \\1 --yes --router %s:9311 --admin-token /etc/hearth/admin-token|' "$1" "$2"; }
+is_well() { eventually prints "$2 routers.*$2 servers.*All is well\\." hearth status --router "$1:9311"; }
+
+boot 1 10.0.0.1 own
+for number in 2 3; do boot $number 10.0.0.$number http://10.0.0.1:9311; done
+is_well 10.0.0.2 3
+store_keys 10.0.0.2:11311
+
+cp -a state1 state4
+boot 4 10.0.0.4 own
+eventually prints '4 routers.*All is well' hearth status --router 10.0.0.4:9311
+run 'hearth add' "$(at 4 10.0.0.4)"
+is_well 10.0.0.4 4
+
+switch_off 2 TERM
+printf '%s\n' 'address flush dev eth0' 'address add 10.0.0.12/24 dev eth0' | ip -n web2 -batch -
+boot 2 10.0.0.12 http://10.0.0.1:9311
+eventually prints 'web2:9311 up' hearth status --router 10.0.0.12:9311
+run 'hearth replace' "$(at 2 10.0.0.12)"
+is_well 10.0.0.12 4
+
+run 'hearth promote' "$(at 2 10.0.0.12)"
+switch_off 1 TERM
+is_well 10.0.0.12 3
+
+switch_off 3 KILL
+run '--lost-router' "$(at 2 10.0.0.12)"
+is_well 10.0.0.12 2
+has_keys 10.0.0.4:11311

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-run 'router -p 11311'
-prints '^END' ask 11311 'get missing'
+member "$(block --router-args)"
+prints '^END' ask 11211 'get missing'
 run 'router_(misses'
 says router_misses_{in_flight,in_flight_limit,waiting,refused_total} router_database_response_seconds
 

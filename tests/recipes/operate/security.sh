@@ -27,6 +27,7 @@ stop_all
 servers 10.0.0.1:11211 10.0.0.2:11211
 echo '{"pools": {"main": {"servers": ["cache3=10.0.0.1:11211", "cache4=10.0.0.2:11211"]}}, "route": "PoolRoute|main"}' >/etc/hearth/router.json
 # The reader answers the question with yes.
-run 'openssl rand' 's/^hearth remove.*/& --yes/'
+openssl rand -hex 32 >/etc/hearth/admin-token
+run Authorization 's/^hearth remove.*/& --yes/'
 prints 'Pool main: 1 server' hearth status --router 10.0.0.7:9311
 prints 401 curl -sS -X POST -o /dev/null -w '%{http_code}' http://10.0.0.7:9311/reload

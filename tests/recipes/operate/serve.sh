@@ -1,13 +1,20 @@
 # shellcheck shell=bash
 # shellcheck source=tests/recipes/machines.sh
 . "$ROOT/tests/recipes/machines.sh"
+needs groupadd
 run 'openssl rand'
-found_cluster 'hearth serve'
+# The machines share /etc here, so the copy gets another name.
+ssh() { sh -c "${2/admin-token/copied}"; }
+run 'ssh 10.0.0.2'
+cmp /etc/hearth/{admin-token,copied}
+prints '^hearth 640 hearth 640 $' stat -c '%G %a' /etc/hearth/{admin-token,copied}
+
+elsewhere 'systemctl enable' tests/containers/units.py
+eval "$(block SERVE_FLAGS=)"
+# shellcheck disable=SC2086 # These are several words.
+for number in 1 2 3; do on $number hearth serve $SERVE_FLAGS >>"$WORK/output.web$number" 2>&1 & done
+run 'hearth init' 's/^hearth|nc /on 1 &/'
 shares_keys 11211
+prints 'usable capacity 1.50? GiB' on 3 hearth status
 prints '<html' on 2 curl -fsS http://127.0.0.1:9311/
 prints '<html' on 2 curl -fsS http://10.0.0.1:9311/
-
-run 'hearth remove' 's/^/on 2 /'
-says 'You may switch off web3' 'web3 10.0.0.3:11212 joins'
-eventually prints '3 servers.*All is well' on 1 hearth status
-shares_keys 11211

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 python=${HEARTH_CLIENTS_DIR:-$ROOT/target/clients}/venv/bin/python
 needs php ruby "$python"
-servers 127.0.0.1:11211
-enter 'hearth router -p 11311 --sharded 127.0.0.1:11211 &'
+member
 
 mkdir php
 block session.save_handler >php/sessions.ini

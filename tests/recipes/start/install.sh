@@ -1,6 +1,10 @@
 # shellcheck shell=bash
-elsewhere 'apt install' tests/containers/units.py
-elsewhere 'enable --now hearth-cache-node' tests/containers/units.py
-elsewhere CACHE_NODE_FLAGS= tests/containers/units.py
-elsewhere 'docker run' tests/containers/manifests.py
-elsewhere 'docker compose' tests/containers/compose.py
+needs systemd-sysusers
+private /etc
+private /usr
+mkdir -p .cargo/bin ops /etc/systemd/system
+ln -s "$WORK/bin/hearth" .cargo/bin/
+ln -s "$ROOT/ops/systemd" ops/
+HOME=$PWD run systemd-sysusers
+prints '^hearth ' /usr/bin/hearth --version
+prints 'hearth\) groups' id hearth

@@ -1,2 +1,0 @@
-# shellcheck shell=bash
-elsewhere 'hearth wait --safe' tests/it/serve/upkeep.rs
