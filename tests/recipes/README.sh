@@ -3,7 +3,7 @@
 built='s/cargo run --/hearth/'
 
 run 'resize --from' "$built"
-says '8 to 10, cold .*too many' 'add one server at a time'
+says '8 to 10, cold .*too many' 'one server at a time'
 
 # shellcheck source=tests/recipes/machines.sh
 . "$ROOT/tests/recipes/machines.sh"

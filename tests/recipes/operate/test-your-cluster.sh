@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 servers 10.0.0.1:11211 10.0.0.2:11211 10.0.0.3:11211
-enter 'hearth router -p 11311 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 127.0.0.1:9311 &'
+enter 'hearth router -p 11211 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 127.0.0.1:9311 &'
 router=$!
 start 'hearth run --router'
 eventually has_said 'phase steady'
-prints OK ask 11311 flush_all
+prints OK ask 11211 flush_all
 eventually has_said 'hits were lost when.* emptied.*report: '
 ls runs/*/report.html
 stop $router
