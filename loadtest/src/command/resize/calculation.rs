@@ -137,10 +137,13 @@ impl<'a> Calculation<'a> {
 
     /// Adds the hits of keys that have only one replica left, on `some` of `all` servers.
     fn with_last_replicas(&self, lost: f64, some: u64, all: u64) -> f64 {
-        match self.copies > 1 && self.memory.is_full {
-            true => (lost + some as f64 * self.site.lost_with_last_replicas(self.copies, all)).min(1.0),
-            false => lost,
+        if self.copies == 1 || !self.memory.is_full {
+            return lost;
         }
+        let last = some as f64 * self.site.lost_with_last_replicas(self.copies, all);
+        let share = some as f64 / all as f64;
+        let without_replicas = self.site.lost_hits(share, some, self.args.from);
+        (lost + last).min(without_replicas.max(lost)).min(1.0)
     }
 
     /// The share of the hits that the user's cold change loses.

@@ -178,7 +178,9 @@ impl Memory {
         }
         if to > from {
             let evicting = ((filled.unwrap_or(1.0) - EVICTING.0) / (EVICTING.1 - EVICTING.0)).clamp(0.0, 1.0);
-            let gain = evicting * (site.best_hit_rate(to / from) - site.hit_rate).max(0.0);
+            // Each replica evicts on its own, and each gains from the new memory.
+            let best = site.best_hit_rate((to / from).powf(copies as f64));
+            let gain = evicting * (best - site.hit_rate).max(0.0);
             memory.lasting_hit_rate[1] += gain;
             let best = share(site.hit_rate + gain);
             memory.gain = (best != share(site.hit_rate)).then(|| match evicts {
