@@ -67,7 +67,7 @@ Examples:
   loadtest run builtin:resize --dry-run  the same, simulated in seconds
   loadtest run builtin:lose-node --vary cluster.copies=1,2
                                          one run each, compared
-  loadtest run --router 127.0.0.1:11311 --allow-writes
+  loadtest run --router 127.0.0.1:11211 --allow-writes
                                          put traffic on your own cluster
   loadtest forecast --servers A,B,C      how much memory do my servers need?
   loadtest explain excess_misses         explain a metric
