@@ -94,7 +94,7 @@ impl Readings {
     pub(super) fn rates(&self, shared: &Shared) -> ByPool {
         let (now, mut pools) = (clock::now(), counted(shared));
         for (name, reads) in &mut pools {
-            let earlier = self
+            let mut earlier = self
                 .0
                 .iter()
                 .filter_map(|(at, pools)| Some((now - *at, pools.get(name)?)));
@@ -102,7 +102,7 @@ impl Readings {
                 *age >= WINDOW && reads.gets() - before.gets() >= GETS_WANTED
             };
             let mut rates = Reads::default();
-            if let Some((age, before)) = earlier.clone().find(is_enough).or_else(|| earlier.last()) {
+            if let Some((age, before)) = earlier.clone().find(is_enough).or_else(|| earlier.next_back()) {
                 let weight = 1.0 / age.as_secs_f64().max(1.0);
                 rates.add(reads, weight);
                 rates.add(before, -weight);
