@@ -29,6 +29,7 @@ mod peers;
 mod prefix;
 mod preview;
 mod probe;
+mod reads;
 mod recorder;
 mod typed;
 mod unkept;

@@ -46,7 +46,7 @@ fn each_option_changes_its_rows_and_its_advice() {
             "--from 8 --to 10 --database 4800",
             &["4,800 43 min", "add one server at a time", "leave 10 %"],
         ),
-        ("--from 8 --to 10 --database 5400", &["2 servers in one step"]),
+        ("--from 8 --to 10 --database 5400", &["2 servers at once"]),
         (
             "--from 8 --to 10 --database 4k",
             &[
@@ -155,7 +155,7 @@ fn the_short_answer_begins_with_its_verdict_and_keeps_what_can_turn_it() {
         (
             "--to 10 --database 6k",
             "Resize warm or cold",
-            &["2 servers at once"],
+            &["2 servers in one step"],
         ),
         ("--to 10", "Resize warm", &["instead of 1,000", "add --database"]),
         ("--to 10 --database 900", "Check --database", &[]),

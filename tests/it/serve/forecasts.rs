@@ -137,8 +137,6 @@ fn a_scenario_of_members_starts_hearth_serve_and_follows_its_events() {
     let totals = &result["measured"]["run"]["totals"];
     assert!(number(&totals["hits"]) > 0.95 * number(&totals["gets"]), "{said}");
     let mut sampled = result["nodes"].as_array().expect("rows").iter();
-    assert!(
-        said.contains("hearth serve") && sampled.any(|row| row.to_string().contains("node4")),
-        "{said}"
-    );
+    assert!(result.to_string().contains("hearth serve --copies 2"), "{said}");
+    assert!(sampled.any(|row| row.to_string().contains("node4")), "{said}");
 }

@@ -3,12 +3,11 @@
 
 mod keys;
 mod model;
-mod reads;
 
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use admin_api::build;
 use admin_api::forecast::{self as api, Change};
@@ -17,7 +16,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use servers::clock;
 use servers::plain::connection;
@@ -26,11 +24,11 @@ use service::admin::pages;
 use tokio::time::timeout;
 
 use self::model::Model;
-use self::reads::{ByPool, Readings, Reads};
 use super::Admin;
 use super::forecast::{self, Answer, Keys};
 use super::misses::events::is_down;
 use super::peers::{ask_all, others, unlisted};
+use super::reads::{ByPool, Reads};
 use super::recorder::Recorder;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
@@ -42,15 +40,6 @@ const AGES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs
 const FULL: f64 = 0.9;
 /// The multiples of the memory for which `by_memory` has a hit rate.
 const MEMORIES: [f64; 12] = [0.125, 0.25, 0.375, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 2.0, 3.0, 4.0];
-
-/// This router's part of the figures, and the dashboard's last estimate for each pool.
-#[derive(Debug, Default)]
-pub(super) struct Outlook {
-    readings: Mutex<Readings>,
-    shown: Mutex<Option<(Instant, HashMap<String, Value>)>>,
-    /// Only one task renews `shown`.
-    renewing: tokio::sync::Mutex<()>,
-}
 
 /// What a server has answered.
 struct Visited {
@@ -283,20 +272,6 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
         shown.insert(view.pool.name.clone(), memory);
     }
     *outlook.shown.lock() = Some((clock::now(), shown));
-}
-
-impl Outlook {
-    /// Reads this router's counters. Call it every ten seconds.
-    pub(super) fn take_reading(&self, shared: &Shared) {
-        self.readings.lock().take(shared);
-    }
-
-    fn is_younger_than(&self, age: Duration) -> bool {
-        self.shown
-            .lock()
-            .as_ref()
-            .is_some_and(|(at, _)| clock::now() < *at + age)
-    }
 }
 
 /// Replaces the servers' own estimate in the pools of `GET /status`, where that is not the one of the clients.

@@ -6,8 +6,8 @@
 
 use admin_api::forecast::{Change, Layout};
 
-use super::reads::Reads;
 use crate::admin::forecast::{Curve, Lately};
+use crate::admin::reads::Reads;
 
 /// The clients' misses for each miss of the LRU cache: if some keys are far more popular than others, and if all are
 /// equally popular.

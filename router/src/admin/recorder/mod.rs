@@ -84,7 +84,7 @@ pub(crate) struct Recorder {
     estimates: Mutex<HashMap<String, forecast::Answer>>,
     /// The number of servers that each sharded pool needs.
     needed: Mutex<HashMap<String, Needed>>,
-    pub(super) outlook: super::outlook::Outlook,
+    pub(super) outlook: super::reads::Outlook,
 }
 
 /// The counters of all chart subjects at the previous sample.
@@ -140,7 +140,7 @@ impl Recorder {
             reports: Mutex::default(),
             estimates: Mutex::default(),
             needed: Mutex::default(),
-            outlook: super::outlook::Outlook::default(),
+            outlook: super::reads::Outlook::default(),
         });
         let at_start = Reading {
             at: shared.settings.started,

@@ -1,9 +1,11 @@
 //! What the clients of each pool have read lately. The figures of several routers can be added up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use servers::clock;
 
 use crate::counters::ConnectionCounters;
@@ -110,5 +112,28 @@ impl Readings {
             *reads = rates;
         }
         pools
+    }
+}
+
+/// This router's part of the figures, and the dashboard's last estimate for each pool.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    pub(super) readings: Mutex<Readings>,
+    pub(super) shown: Mutex<Option<(Instant, HashMap<String, Value>)>>,
+    /// Only one task renews `shown`.
+    pub(super) renewing: tokio::sync::Mutex<()>,
+}
+
+impl Outlook {
+    /// Reads this router's counters. Call it every ten seconds.
+    pub(super) fn take_reading(&self, shared: &Shared) {
+        self.readings.lock().take(shared);
+    }
+
+    pub(super) fn is_younger_than(&self, age: Duration) -> bool {
+        self.shown
+            .lock()
+            .as_ref()
+            .is_some_and(|(at, _)| clock::now() < *at + age)
     }
 }
