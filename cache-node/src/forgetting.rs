@@ -17,7 +17,7 @@ use crate::store::{ScanCursor, Store};
 /// The most orders that wait for the end of a pass. Each request is checked against all of them.
 const ORDERS_MAX: usize = 256;
 /// How long a stop goes on with a pass over flash.
-const FLASH_PATIENCE: Duration = Duration::from_secs(5);
+const FLASH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct Forgetting {
@@ -133,7 +133,7 @@ impl Forgetting {
                     })
                 )
             };
-            if let Some(drives) = flash.take_if(|_| is_on_flash() && watch.elapsed() > FLASH_PATIENCE) {
+            if let Some(drives) = flash.take_if(|_| is_on_flash() && watch.elapsed() > FLASH_TIMEOUT) {
                 warn!(
                     "the node stops while it looks for deleted keys on flash: the items on flash are not kept"
                 );

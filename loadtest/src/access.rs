@@ -119,9 +119,9 @@ impl From<SocketAddr> for Endpoint {
 
 impl Endpoint {
     /// Connects and logs in. `patience` is the timeout for that, and for each later read and write.
-    pub async fn connect(&self, patience: Duration) -> io::Result<Connection> {
-        let stream = tokio::time::timeout(patience, self.stream()).await??;
-        Ok(Connection::over(stream, patience))
+    pub async fn connect(&self, timeout: Duration) -> io::Result<Connection> {
+        let stream = tokio::time::timeout(timeout, self.stream()).await??;
+        Ok(Connection::over(stream, timeout))
     }
 
     /// Connects and logs in.

@@ -9,7 +9,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const SECRET: &str = "a-secret-of-some-length";
 
 /// Starts a router with these admin flags. Its only cache server does not exist.
@@ -89,7 +89,7 @@ fn no_web_page_can_change_a_router_or_read_its_configuration() {
     let (status, _) = scrape::request(admin, "GET", "/metrics", "Host: router.example:9311\r\n", "");
     assert_eq!(status, 200);
     assert_eq!(scrape::post(admin, "/drain", "").0, 202);
-    assert_eq!(router.wait(PATIENCE).code(), Some(0));
+    assert_eq!(router.wait(TIMEOUT).code(), Some(0));
 }
 
 #[test]
@@ -151,5 +151,5 @@ fn a_router_with_a_token_is_taken_over_by_one_that_knows_it() {
     assert!(error.to_string().contains("Bearer"), "{error}");
     let with_token = [&args[..], &["--admin-token", &file]].concat();
     Process::try_start(Program::Router, &with_token).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(old.wait(PATIENCE).code(), Some(0));
+    assert_eq!(old.wait(TIMEOUT).code(), Some(0));
 }

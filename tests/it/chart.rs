@@ -14,7 +14,7 @@ use tests::{
     scrape,
 };
 
-use crate::dns::{PATIENCE, has_servers};
+use crate::dns::{TIMEOUT, has_servers};
 use crate::rejoining_servers::{read, write};
 
 const NODES: usize = 3;
@@ -138,7 +138,7 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     let mut clients = [&routers[0], &routers[1]].map(|router| Client::connect(router.addr()));
     for router in &routers {
         has_servers(router, names.clone());
-        eventually(PATIENCE, "the router is ready", || {
+        eventually(TIMEOUT, "the router is ready", || {
             match scrape::get(router.admin(), "/readyz") {
                 (200, _) => Ok(()),
                 (_, why) => Err(why),
@@ -164,7 +164,7 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
         chart.api.tell(&pods(&nodes, None));
         for router in &routers {
             has_servers(router, names.clone());
-            eventually(PATIENCE, "the change is over", || {
+            eventually(TIMEOUT, "the change is over", || {
                 let (_, body) = scrape::get(router.admin(), "/change");
                 let change: Value = serde_json::from_str(&body).map_err(|error| error.to_string())?;
                 match change["phase"] == "steady" {

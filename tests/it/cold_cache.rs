@@ -12,7 +12,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Cluster {
     server: Process,
@@ -61,7 +61,7 @@ impl Cluster {
         for key in 0..40 {
             client.ask(&format!("get taught{key}"));
         }
-        eventually(PATIENCE, "the router sees the outage", || {
+        eventually(TIMEOUT, "the router sees the outage", || {
             client.ask("get taught0");
             let limit = self.metric("router_misses_in_flight_limit");
             (limit < 5.0).then_some(()).ok_or(format!("the limit is {limit}"))
@@ -91,7 +91,7 @@ fn one_client_fills_a_key_and_the_others_get_its_value() {
         let mut round = 0;
         // The other clients wait only a few database response times. On a busy machine the first client may
         // take longer, so retry.
-        eventually(PATIENCE, ask, || {
+        eventually(TIMEOUT, ask, || {
             round += 1;
             let key = cluster.lost_key(format!("{}{round}", ask.replace(' ', "")));
             let text = |text: &str| format!("{}\r\n", text.replace("KEY", &key));
@@ -207,7 +207,7 @@ fn the_misses_of_a_lost_server_are_limited_too() {
     cluster.server.kill();
     for ask in ["get lostKEY\r\n", "gets goneKEY\r\n", "get aKEY bKEY\r\n"] {
         let mut client = cluster.client();
-        eventually(PATIENCE, "the router knows that the server is down", || {
+        eventually(TIMEOUT, "the router knows that the server is down", || {
             let reply = client.ask("get taught0");
             let metrics = scrape::metrics(cluster.router.admin());
             let up = scrape::sum(&metrics, "router_server_state", &[r#"state="up""#]);
@@ -229,7 +229,7 @@ fn a_client_of_the_binary_protocol_gets_the_value_that_another_fills() {
     let cluster = Cluster::start("error");
     cluster.teach();
     let mut round = 1000;
-    eventually(PATIENCE, "a binary get that waits", || {
+    eventually(TIMEOUT, "a binary get that waits", || {
         round += 1;
         let key = cluster.lost_key(format!("{round}"));
         let (mut first, mut other) = (cluster.client(), cluster.client());

@@ -11,7 +11,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const LANES: u64 = 4;
 
 /// A node, and a router with one worker and several connections to it.
@@ -20,7 +20,7 @@ fn start(args: &[&str]) -> (Process, Process) {
     let server = format!("n0={}", node.addr());
     let common = ["--sharded", &server, "-t", "1", "--connections-per-server", "4"];
     let router = Process::start(Program::Router, &[&common, args].concat());
-    eventually(PATIENCE, "all connections are open", || {
+    eventually(TIMEOUT, "all connections are open", || {
         let metrics = scrape::metrics(router.admin());
         let open = scrape::sum(&metrics, "router_upstream_connections", &[]);
         if open == 4.0 {
@@ -37,7 +37,7 @@ fn requests_for_a_key_stay_in_order_across_connections() {
     let (node, router) = start(&[]);
     let mut direct = Client::connect(node.addr());
     // At its start, the router also reads the node's statistics, over a connection of its own.
-    eventually(PATIENCE, "only the lanes and this test are connected", || {
+    eventually(TIMEOUT, "only the lanes and this test are connected", || {
         let open = direct.stat("curr_connections");
         (open == LANES + 1)
             .then_some(())
@@ -98,7 +98,7 @@ fn the_inflight_limit_covers_all_connections_to_a_server() {
         .count();
     assert_eq!(busy, sets - 8);
     node.signal(Signal::CONT);
-    eventually(PATIENCE, "the server answers again", || {
+    eventually(TIMEOUT, "the server answers again", || {
         match client.try_set("after", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -121,7 +121,7 @@ fn a_timeout_on_one_connection_marks_the_server_down_for_all() {
         );
     }
     node.signal(Signal::CONT);
-    eventually(PATIENCE, "every connection is used again", || {
+    eventually(TIMEOUT, "every connection is used again", || {
         for key in 0..50 {
             match client.try_set(&format!("k{key}"), 0, b"v") {
                 Ok(reply) if reply == "STORED" => {}

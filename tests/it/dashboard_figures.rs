@@ -15,7 +15,7 @@ use tests::{
     scrape,
 };
 
-use crate::dashboards::{PATIENCE, dashboards, filled, list, questions};
+use crate::dashboards::{TIMEOUT, dashboards, filled, list, questions};
 use crate::operator::hearth;
 
 /// One key of each group is stored, and two are not. The hash stop keeps a group on the same servers.
@@ -28,7 +28,7 @@ fn stored(group: usize) -> String {
 }
 
 fn until_well(router: &Process) {
-    eventually(PATIENCE, "all is well", || match hearth(router, "status") {
+    eventually(TIMEOUT, "all is well", || match hearth(router, "status") {
         (0, _) => Ok(()),
         (_, said) => Err(said),
     });
@@ -227,7 +227,7 @@ fn check(copies: usize) {
         ("router", vec![router.admin()]),
     ];
     let prometheus = Prometheus::start(&targets).unwrap_or_else(|error| panic!("{error}"));
-    eventually(PATIENCE, "Prometheus has the client's figures", || {
+    eventually(TIMEOUT, "Prometheus has the client's figures", || {
         let wrong = queries.iter().filter_map(|(wanted, place, query)| {
             let lines = prometheus
                 .query(&totals(query))
@@ -239,7 +239,7 @@ fn check(copies: usize) {
             .map_or(Ok(()), Err)
     });
 
-    eventually(PATIENCE, "`stats` has the client's figures", || {
+    eventually(TIMEOUT, "`stats` has the client's figures", || {
         let wanted = [
             ("cmd_get", Each(gets)),
             ("get_hits", Each(hits)),
@@ -349,7 +349,7 @@ fn a_pool_keeps_its_hit_rate_while_keys_move_and_after_a_server_is_lost() {
         if copies == "1" {
             // The change goes on after the command has given up.
             hearth(&router, "remove n2 --yes --within 1s");
-            eventually(PATIENCE, "keys move", || {
+            eventually(TIMEOUT, "keys move", || {
                 let change = scrape::get(router.admin(), "/change").1;
                 change.contains("\"pull\"").then_some(()).ok_or(change)
             });

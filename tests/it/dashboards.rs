@@ -24,7 +24,7 @@ use tests::{
 };
 
 /// This timeout is long enough for a counter to change twice on a busy machine, with a scrape every 2 s.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Metrics that are exported only with a TLS certificate, which these tests do not configure. The
 /// `router_tls` tests cover them.
@@ -122,7 +122,7 @@ text = "look here"
         }
     });
     let scraped = first
-        .recv_timeout(PATIENCE)
+        .recv_timeout(TIMEOUT)
         .expect("loadtest says where its metrics are");
     let address = scraped
         .strip_prefix("metrics: http://")
@@ -240,7 +240,7 @@ fn answers(prometheus: &Prometheus, question: &str) -> Result<usize, String> {
 #[track_caller]
 pub(crate) fn all_answered(prometheus: &Prometheus, mut asked: Vec<Asked>) {
     assert!(!asked.is_empty());
-    eventually(PATIENCE, "every query has an answer", || {
+    eventually(TIMEOUT, "every query has an answer", || {
         let mut why = String::new();
         asked.retain(|Asked { place, text }| {
             let answer = answers(prometheus, text);
@@ -368,7 +368,7 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     });
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
-    eventually(PATIENCE, "each group of rules has had its turn", || {
+    eventually(TIMEOUT, "each group of rules has had its turn", || {
         rules_are_healthy(&prometheus)
     });
     let of_load_test = include_str!("../../ops/grafana/dashboards/loadtest.json");
@@ -379,7 +379,7 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     {
         assert!(of_load_test.contains(name), "no line shows the reason {name}");
     }
-    eventually(PATIENCE, "the mark of an event is at its time", || {
+    eventually(TIMEOUT, "the mark of an event is at its time", || {
         let ages = prometheus.query("time() - loadtest_event_timestamp_seconds{text=\"look here\"}")?;
         matches!(ages[..], [age] if age.abs() < 86_400.0)
             .then_some(())
@@ -424,7 +424,7 @@ fn grafana_the_page_and_status_agree_on_memory_hit_rate_and_failures() {
     let prometheus = Prometheus::start(&targets).unwrap_or_else(|error| panic!("{error}"));
     let mut client = Client::behind_router(router.addr());
     let page = |path| serde_json::from_str::<Value>(&scrape::get(router.admin(), path).1).expect("JSON");
-    eventually(PATIENCE, "all three have the same figures", || {
+    eventually(TIMEOUT, "all three have the same figures", || {
         // Each turn has a hit, a miss, and a value that the server refuses. No request goes unanswered.
         client
             .try_get_all(&["a", "b"].map(str::to_owned))

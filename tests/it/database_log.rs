@@ -22,7 +22,7 @@ use tests::{
     scrape,
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 const ROWS: u32 = 200;
 const UPDATES: u32 = 10_000;
 /// Readers store `mail:…` without a miss of that key, so only `refill_after` protects it.
@@ -185,7 +185,7 @@ pub(crate) fn router(folder: &Path, number: usize, rules_text: &str, more: &[&st
 
 #[track_caller]
 pub(crate) fn wait_for_a_reader(routers: &[Process]) {
-    eventually(PATIENCE, "one router reads the log", || {
+    eventually(TIMEOUT, "one router reads the log", || {
         let reads = |router: &Process| {
             let metrics = scrape::metrics(router.admin());
             scrape::sum(&metrics, "router_database_log_role", &["reader"]) > 0.0
@@ -248,7 +248,7 @@ fn no_old_values(kind: Kind, seed: u64) {
         }
         stop.store(true, Ordering::Relaxed);
     });
-    eventually(PATIENCE, "no old value is left", || {
+    eventually(TIMEOUT, "no old value is left", || {
         let mut found = BTreeMap::new();
         for socket in &sockets {
             let mut cache = Cache::new(std::slice::from_ref(socket));
@@ -305,7 +305,7 @@ fn a_rule_that_postgresql_cannot_serve_is_reported() {
             &[],
         )
     };
-    eventually(PATIENCE, "the old value of `mail` is not in the log", || {
+    eventually(TIMEOUT, "the old value of `mail` is not in the log", || {
         if missing() > 0.0 {
             Ok(())
         } else {

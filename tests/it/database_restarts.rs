@@ -27,7 +27,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use crate::database_log::{Cache, PATIENCE, router, wait_for_a_reader};
+use crate::database_log::{Cache, TIMEOUT, router, wait_for_a_reader};
 
 /// The default number of restarts per test.
 const RESTARTS: u64 = 5;
@@ -83,7 +83,7 @@ impl Applications {
 
     /// Changes random rows, and deletes no key.
     fn write(&self, database: &Address, mut random: SmallRng) {
-        let mut sql = database.connected(PATIENCE);
+        let mut sql = database.connected(TIMEOUT);
         while !self.are_over() {
             let (id, number) = (random.random_range(0..ROWS), random.random::<u32>());
             let mail = format!("m{id}.{number}@x");
@@ -91,14 +91,14 @@ impl Applications {
             let update = format!("UPDATE shop.users SET mail = '{mail}' WHERE id = {id}");
             match sql.try_query(&update) {
                 Some(_) => _ = self.updates.fetch_add(1, Ordering::Relaxed),
-                None => sql = database.connected(PATIENCE),
+                None => sql = database.connected(TIMEOUT),
             }
         }
     }
 
     /// Reads random rows through the cache, and stores what was missing.
     fn read(&self, database: &Address, mut cache: Cache, mut random: SmallRng) {
-        let mut sql = database.connected(PATIENCE);
+        let mut sql = database.connected(TIMEOUT);
         while !self.are_over() {
             let id = random.random_range(0..ROWS);
             let by_id = format!("SELECT mail FROM shop.users WHERE id = {id}");
@@ -109,7 +109,7 @@ impl Applications {
                 self.fetch(&mut cache, &mut sql, &format!("mail:{mail}"), &by_mail)
             });
             if done.is_none() {
-                sql = database.connected(PATIENCE);
+                sql = database.connected(TIMEOUT);
             }
         }
     }
@@ -133,7 +133,7 @@ impl Applications {
         // deletes the value itself.
         let was_calm = outages % 2 == 0 && outages == self.outages.load(Ordering::SeqCst);
         if has_failed || !was_calm || began.elapsed() > QUICK_FILL {
-            eventually(PATIENCE, "a late value is taken back", || {
+            eventually(TIMEOUT, "a late value is taken back", || {
                 let deleted = cache.delete(key).map_err(|error| error.to_string())?;
                 match deleted.contains("ERROR") {
                     true => Err(deleted),
@@ -148,7 +148,7 @@ impl Applications {
     #[track_caller]
     fn go_on(&self, updates: u64) {
         let until = self.updates.load(Ordering::Relaxed) + updates;
-        eventually(PATIENCE, "rows change", || {
+        eventually(TIMEOUT, "rows change", || {
             let updates = self.updates.load(Ordering::Relaxed);
             if updates >= until {
                 Ok(())
@@ -195,7 +195,7 @@ fn start_server(folder: &Path, number: usize, port: u16) -> Process {
         "--persist",
         &items,
     ];
-    eventually(PATIENCE, "a server starts", || {
+    eventually(TIMEOUT, "a server starts", || {
         Process::try_start(Program::CacheNode, &args)
     })
 }
@@ -257,7 +257,7 @@ impl Cluster {
     fn restart(&mut self, restart: Restart, applications: &Applications, updates: u64) {
         let end = |process: &mut Process, signal: Signal| {
             process.signal(signal);
-            process.wait(PATIENCE);
+            process.wait(TIMEOUT);
         };
         let is_outage = matches!(restart, Restart::Server(..) | Restart::Freeze(_));
         applications.outages.fetch_add(is_outage.into(), Ordering::SeqCst);
@@ -324,7 +324,7 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
             threads.spawn(move || applications.read(address, Cache::new(&sockets), random));
         }
         threads.spawn(move || applications.write(address, SmallRng::seed_from_u64(!seed)));
-        eventually(PATIENCE, "the applications get hits", || {
+        eventually(TIMEOUT, "the applications get hits", || {
             let hits = applications.hits.load(Ordering::Relaxed);
             (hits > 0).then_some(()).ok_or("nothing is cached".to_owned())
         });
@@ -336,7 +336,7 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
         }
         applications.go_on(UPDATES_MAX);
     });
-    let mut sql = address.connected(PATIENCE);
+    let mut sql = address.connected(TIMEOUT);
     let rows: Vec<(String, String)> = sql
         .query("SELECT id, mail FROM shop.users")
         .iter()
@@ -352,7 +352,7 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
         "no old value is left ({kind:?}, {layout}, seed {seed}: {})",
         told.join(", ")
     );
-    eventually(PATIENCE, &what, || {
+    eventually(TIMEOUT, &what, || {
         cluster.old_value(&rows, &former).map_or(Ok(()), Err)
     });
 }

@@ -8,7 +8,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use crate::database_log::{PATIENCE, router, wait_for_a_reader};
+use crate::database_log::{TIMEOUT, router, wait_for_a_reader};
 
 /// A database, and a router that reads its log.
 struct Setting {
@@ -53,7 +53,7 @@ impl Setting {
                 self.client.set(key, "old");
             }
             self.sql.query(statement);
-            eventually(PATIENCE, statement, || match self.client.get("row:1") {
+            eventually(TIMEOUT, statement, || match self.client.get("row:1") {
                 None => Ok(()),
                 Some(_) => Err(self.router.stderr()),
             });
@@ -122,7 +122,7 @@ fn reads_can_name_a_transaction(kind: Kind, position: &str, later: &str) {
     let at = setting.sql.query(position).concat();
     let client = &mut setting.client;
     assert_eq!(client.get(&format!("row:1|after={at}")), None);
-    eventually(PATIENCE, "the transaction is carried out", || {
+    eventually(TIMEOUT, "the transaction is carried out", || {
         let found = client.get(&format!("row:2|after={at}"));
         found
             .map(drop)

@@ -20,7 +20,7 @@ use tests::{
 };
 
 use crate::{
-    database_log::{PATIENCE, router, wait_for_a_reader},
+    database_log::{TIMEOUT, router, wait_for_a_reader},
     router_tls::cert,
 };
 
@@ -147,7 +147,7 @@ fn the_database_is_verified(kind: Kind) {
             let mut sql = database.client();
             sql.query("DELETE FROM shop.users");
             sql.query("INSERT INTO shop.users VALUES (7, 'ann@example.com')");
-            eventually(PATIENCE, "the key of the new row is deleted", || {
+            eventually(TIMEOUT, "the key of the new row is deleted", || {
                 client.get("user:7").map_or(Ok(()), |_| Err(router.stderr()))
             });
         }
@@ -165,7 +165,7 @@ fn the_database_is_verified(kind: Kind) {
             ("localhost", "sslmode=disable".to_owned(), ""),
         ] {
             let (router, _folder) = start(host, &settings, &[]);
-            let error = eventually(PATIENCE, "the router says what is wrong", || error(&router));
+            let error = eventually(TIMEOUT, "the router says what is wrong", || error(&router));
             assert!(error.contains(part), "{error}");
         }
     });

@@ -21,7 +21,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn pending(router: &Process) -> f64 {
     let metrics = scrape::metrics(router.admin());
@@ -30,7 +30,7 @@ fn pending(router: &Process) -> f64 {
 
 #[track_caller]
 fn await_replayed(router: &Process) {
-    eventually(PATIENCE, "nothing is pending", || match pending(router) {
+    eventually(TIMEOUT, "nothing is pending", || match pending(router) {
         0.0 => Ok(()),
         pending => Err(format!("{pending} deletes are pending")),
     });
@@ -106,7 +106,7 @@ fn a_router_that_was_restarted_is_not_taken_for_an_empty_server() {
             let missed = now();
             // Wait, so that the restarted router's uptime (in whole seconds) clearly shows that it started
             // after the missed deletes.
-            eventually(PATIENCE, "the deletes are older than it", || {
+            eventually(TIMEOUT, "the deletes are older than it", || {
                 match missed.elapsed() > Duration::from_secs(3) {
                     true => Ok(()),
                     false => Err("not yet".to_owned()),
@@ -122,7 +122,7 @@ fn a_router_that_was_restarted_is_not_taken_for_an_empty_server() {
                 "--sharded",
                 &list,
             ];
-            restarted = Some(eventually(PATIENCE, "it starts on its old port", || {
+            restarted = Some(eventually(TIMEOUT, "it starts on its old port", || {
                 Process::try_start(Program::Router, &args)
             }));
         },

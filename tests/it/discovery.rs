@@ -16,7 +16,7 @@ use tests::{
 use crate::dns::{Dns, has_servers, pods};
 use crate::rejoining_servers::{read, write};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn node() -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
@@ -30,7 +30,7 @@ fn change(router: &Process) -> Value {
 /// Waits until `GET /names` shows that the discovery source last returned `count` servers.
 #[track_caller]
 fn finds(router: &Process, count: usize) {
-    eventually(PATIENCE, "what the source names", || {
+    eventually(TIMEOUT, "what the source names", || {
         let (_, body) = scrape::get(router.admin(), "/names");
         let body: Value = serde_json::from_str(&body).map_err(|error| error.to_string())?;
         let names = body["names"].as_array().into_iter().flatten();
@@ -133,7 +133,7 @@ fn kubernetes_pods_join_and_leave_without_losing_items() {
     // A terminating pod keeps serving until its items have been copied.
     api.tell(&[pod(0, true), pod(1, false), pod(2, false)]);
     has_servers(&router, names(&[1, 2]));
-    eventually(PATIENCE, "the change is over", || match change(&router) {
+    eventually(TIMEOUT, "the change is over", || match change(&router) {
         text if text["phase"] == "steady" => Ok(()),
         text => Err(text.to_string()),
     });

@@ -18,7 +18,7 @@ use tests::{
     scrape,
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A dnsmasq process whose records the test can replace. Their TTL is one second at first.
 pub(crate) struct Dns {
@@ -42,7 +42,7 @@ impl Dns {
             return None;
         };
         // Find a port that is currently free for both UDP and TCP.
-        let addr = eventually(PATIENCE, "a free port", || {
+        let addr = eventually(TIMEOUT, "a free port", || {
             let udp = UdpSocket::bind("127.0.0.53:0").map_err(|error| error.to_string())?;
             let addr = udp.local_addr().map_err(|error| error.to_string())?;
             std::net::TcpListener::bind(addr).map_err(|error| error.to_string())?;
@@ -83,7 +83,7 @@ impl Dns {
             .expect("dnsmasq starts");
         self.child = Some(child);
         // Probe over TCP, because dnsmasq opens its TCP and UDP ports together.
-        eventually(PATIENCE, "dnsmasq listens", || {
+        eventually(TIMEOUT, "dnsmasq listens", || {
             std::net::TcpStream::connect(self.addr)
                 .map(drop)
                 .map_err(|error| error.to_string())
@@ -96,7 +96,7 @@ impl Dns {
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
             let _ = child.wait();
             eventually(
-                PATIENCE,
+                TIMEOUT,
                 "dnsmasq has ended",
                 || match std::net::TcpStream::connect(self.addr) {
                     Ok(_) => Err("it still listens".to_owned()),
@@ -133,7 +133,7 @@ pub(crate) fn pods(ips: &[&str]) -> (Vec<Process>, u16) {
             &["-p", &port, "-l", ip, "-m", "64", "-t", "1"],
         )
     };
-    eventually(PATIENCE, "a port that is free on all addresses", || {
+    eventually(TIMEOUT, "a port that is free on all addresses", || {
         let first = start(ips[0], 0)?;
         let port = first.addr().port();
         let mut pods = vec![first];
@@ -158,7 +158,7 @@ fn servers(router: &Process) -> Vec<String> {
 #[track_caller]
 pub(crate) fn has_servers(router: &Process, mut expected: Vec<String>) {
     expected.sort();
-    eventually(PATIENCE, "the pool's servers", || {
+    eventually(TIMEOUT, "the pool's servers", || {
         let mut seen = servers(router);
         seen.sort();
         if seen == expected {
@@ -171,7 +171,7 @@ pub(crate) fn has_servers(router: &Process, mut expected: Vec<String>) {
 
 #[track_caller]
 fn stores(client: &mut Client, key: &str) {
-    eventually(PATIENCE, "a set is stored", || {
+    eventually(TIMEOUT, "a set is stored", || {
         match client.try_set(key, 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -216,7 +216,7 @@ fn the_members_of_a_service_are_the_servers_of_its_pool_as_they_come_and_go() {
     // While DNS is down, the router keeps its servers and their items.
     dns.stop();
     let failures = || scrape::sum(&scrape::metrics(router.admin()), "router_dns_failures_total", &[]);
-    eventually(PATIENCE, "DNS was asked in vain", || match failures() {
+    eventually(TIMEOUT, "DNS was asked in vain", || match failures() {
         0.0 => Err("not yet".to_owned()),
         _ => Ok(()),
     });
@@ -271,7 +271,7 @@ fn srv_record_weights_are_applied() {
             .collect()
     };
     let have = |expected: [&str; 2]| {
-        eventually(PATIENCE, "the pool's weights", || match weights() {
+        eventually(TIMEOUT, "the pool's weights", || match weights() {
             seen if seen == expected => Ok(()),
             seen => Err(format!("{seen:?}")),
         });
@@ -286,7 +286,7 @@ fn srv_record_weights_are_applied() {
     dns.tell(&all(&records(30, 0)));
     have(["30.0", "0.0"]);
     // Wait for the resize to finish, because sets at the start of a resize may not be stored.
-    eventually(PATIENCE, "the change is over", || {
+    eventually(TIMEOUT, "the change is over", || {
         match scrape::get(router.admin(), "/change").1 {
             found if found.contains("\"phase\": \"steady\"") => Ok(()),
             found => Err(found),
@@ -316,7 +316,7 @@ fn a_server_whose_name_moves_is_followed_and_keeps_its_keys() {
     // The old node keeps running, so only the DNS change can make the router switch.
     dns.tell(&["host-record=cache.svc.test,127.0.11.2"]);
     let mut second = Client::connect(pods[1].addr());
-    eventually(PATIENCE, "the second is written to", || {
+    eventually(TIMEOUT, "the second is written to", || {
         let _ = client.try_set("k", 0, b"v");
         match second.stat("curr_items") {
             1 => Ok(()),

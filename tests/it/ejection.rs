@@ -10,7 +10,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node(port: u16) -> Result<Process, String> {
     let port = port.to_string();
@@ -58,7 +58,7 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
     assert!(!moving.is_empty() && !staying.is_empty());
     let port = nodes[0].addr().port();
     nodes[0].kill();
-    eventually(PATIENCE, "the dead server's keys are stored elsewhere", || {
+    eventually(TIMEOUT, "the dead server's keys are stored elsewhere", || {
         for key in &moving {
             match client.try_set(key, 0, b"new") {
                 Ok(reply) if reply == "STORED" => {}
@@ -76,13 +76,13 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
     for key in &staying {
         assert_eq!(client.get(key), Some(b"v".to_vec()), "{key} has not moved");
     }
-    eventually(PATIENCE, "the page marks the ejection", || {
+    eventually(TIMEOUT, "the page marks the ejection", || {
         let (_, events) = scrape::get(router.admin(), "/misses");
         events.contains("n0 was ejected").then_some(()).ok_or(events)
     });
     // Restart the server empty. Its keys move back to it.
-    nodes[0] = eventually(PATIENCE, "the server starts on its old port", || node(port));
-    eventually(PATIENCE, "the server is back in the ring", || {
+    nodes[0] = eventually(TIMEOUT, "the server starts on its old port", || node(port));
+    eventually(TIMEOUT, "the server is back in the ring", || {
         if ejected(router.admin()) == 0.0 {
             Ok(())
         } else {
@@ -90,7 +90,7 @@ fn a_dead_servers_keys_move_to_the_others_until_it_is_back() {
         }
     });
     let mut on_first = Client::connect(nodes[0].addr());
-    eventually(PATIENCE, "its keys are stored there", || {
+    eventually(TIMEOUT, "its keys are stored there", || {
         for key in &moving {
             let _ = client.try_set(key, 0, b"back");
         }
@@ -118,7 +118,7 @@ fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
     for round in ["first", "second"] {
         keys.iter().for_each(|key| client.set(key, round));
         nodes[0].freeze();
-        eventually(PATIENCE, "all keys can be deleted", || {
+        eventually(TIMEOUT, "all keys can be deleted", || {
             for key in &keys {
                 let reply = client.ask(&format!("delete {key}"));
                 if !["DELETED", "NOT_FOUND"].contains(&reply.as_str()) {
@@ -132,7 +132,7 @@ fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
             }
         });
         nodes[0].signal(rustix::process::Signal::CONT);
-        eventually(PATIENCE, "the server is back and takes its keys", || {
+        eventually(TIMEOUT, "the server is back and takes its keys", || {
             let found: Vec<_> = keys.iter().filter(|key| client.get(key).is_some()).collect();
             assert!(found.is_empty(), "deleted and read again: {found:?}");
             if ejected(router.admin()) == 0.0 {
@@ -143,7 +143,7 @@ fn an_ejected_server_returns_no_stale_values_when_it_is_back() {
         });
         let found: Vec<_> = keys.iter().filter(|key| client.get(key).is_some()).collect();
         assert!(found.is_empty(), "deleted and read again: {found:?}");
-        eventually(PATIENCE, "the server is asked", || {
+        eventually(TIMEOUT, "the server is asked", || {
             let mut stored = |key| matches!(client.try_set(key, 0, b"v"), Ok(reply) if reply == "STORED");
             if keys.iter().all(|key| stored(key)) {
                 Ok(())

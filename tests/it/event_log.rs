@@ -14,7 +14,7 @@ use tests::{
 
 use crate::operator::hearth;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn node() -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
@@ -30,7 +30,7 @@ fn events(router: &Process, event: &str) -> Vec<Value> {
 /// Reads and writes through several connections until the log has an `event`. Returns its first line.
 #[track_caller]
 fn work_until(router: &Process, event: &str) -> Value {
-    eventually(PATIENCE, event, || {
+    eventually(TIMEOUT, event, || {
         for key in 0..8 {
             let mut client = Client::connect(router.addr());
             client.try_get(&format!("k{key}")).expect("a reply").ok();
@@ -53,7 +53,7 @@ fn a_crash_is_logged_once_with_its_error_and_its_loss_even_without_an_admin_addr
         let router = Process::try_start(Program::Router, &[&args, admin].concat()).expect("a router");
         let mut direct = Client::connect(server.addr());
         // A restart shows in the start time of the server, which is known only to some seconds.
-        eventually(PATIENCE, "the server is in use, and has run for a while", || {
+        eventually(TIMEOUT, "the server is in use, and has run for a while", || {
             let reply = Client::connect(router.addr())
                 .try_set("k0", 0, b"v")
                 .expect("a reply");
@@ -88,7 +88,7 @@ fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_resta
     let start = || Process::start(Program::Router, &[&args[..], &DEFAULT_TIMEOUTS].concat());
     let mut first = start();
     settle(&first);
-    eventually(PATIENCE, "the server is in use", || {
+    eventually(TIMEOUT, "the server is in use", || {
         let reply = Client::connect(first.addr())
             .try_set("k0", 0, b"v")
             .expect("a reply");
@@ -100,7 +100,7 @@ fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_resta
     let (status, screen) = hearth(&first, "status");
     assert!(status == 1 && screen.contains("paused"), "{screen}");
     first.signal(Signal::TERM);
-    assert!(first.wait(PATIENCE).success());
+    assert!(first.wait(TIMEOUT).success());
     let so_far = events(&first, "server_still_down")
         .pop()
         .expect("a line at the stop");
@@ -117,7 +117,7 @@ fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_resta
     );
     let (status, screen) = hearth(&second, "status");
     assert_eq!(status, 0, "{screen}");
-    eventually(PATIENCE, "the outage has a cost", || {
+    eventually(TIMEOUT, "the outage has a cost", || {
         work_until(&second, "cost");
         let is_it = |cost: &Value| {
             cost["message"].to_string().contains("a is down") && cost["hits_lost"].as_u64() > Some(0)
@@ -177,7 +177,7 @@ fn a_flush_is_an_event_only_at_the_servers_that_accept_it() {
             let mut direct = Client::connect(servers[1].addr());
             (0..100).for_each(|key| direct.set(&format!("{prefix}{key}"), "x"));
             let counted = || scrape::sum(&scrape::metrics(router.admin()), "router_server_items", &[]);
-            items = eventually(PATIENCE, "a round", || {
+            items = eventually(TIMEOUT, "a round", || {
                 Client::connect(router.addr()).get("absent");
                 Some(counted())
                     .filter(|now| *now >= items + 50.0)

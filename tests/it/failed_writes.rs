@@ -17,7 +17,7 @@ use tests::{
 };
 
 use crate::operator::hearth;
-use crate::operator_mistakes::{PATIENCE, nodes, router};
+use crate::operator_mistakes::{TIMEOUT, nodes, router};
 
 /// Each write, and its reply with `--set-errors miss`. The first three are also answered so with `not-stored`.
 const WRITES: [(&str, &str); 15] = [
@@ -52,7 +52,7 @@ fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
         let mut client = Client::behind_router(router.addr());
         client.set("k", "1");
         servers[0].kill();
-        eventually(PATIENCE, "the server is missed", || match client.get("k") {
+        eventually(TIMEOUT, "the server is missed", || match client.get("k") {
             Some(_) => Err("a hit".to_owned()),
             None => Ok(()),
         });
@@ -111,7 +111,7 @@ fn a_refused_set_costs_no_newer_value_whichever_routing_prefix_names_the_item() 
             &[],
         )
     };
-    eventually(PATIENCE, "the item without a newer set is cleaned up", || {
+    eventually(TIMEOUT, "the item without a newer set is cleaned up", || {
         (deleted() > 0.0).then_some(()).ok_or("no delete".to_owned())
     });
     for (_, newer) in writes {
@@ -155,11 +155,11 @@ fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_che
                 "SERVER_ERROR object too large for cache\r\n",
             );
             has_deleted
-                .recv_timeout(PATIENCE)
+                .recv_timeout(TIMEOUT)
                 .expect("the clean-up sends a delete");
             // A router that stops ends its clean-up first.
             router.signal(Signal::TERM);
-            assert!(router.wait(PATIENCE).success());
+            assert!(router.wait(TIMEOUT).success());
             let left = Client::connect(address).get(key);
             assert_eq!(left.as_deref(), newer.map(str::as_bytes), "{route}");
         }
@@ -183,13 +183,13 @@ fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
         (0, _) => Ok(()),
         (_, text) => Err(text),
     };
-    eventually(PATIENCE, "all copies are full", is_well);
+    eventually(TIMEOUT, "all copies are full", is_well);
     let mut client = Client::behind_router(router.addr());
     let keys = Vec::from_iter((0..100).map(|number| format!("key-{number}")));
     for key in &keys {
         client.set(key, "old");
     }
-    eventually(PATIENCE, "the server is set aside", || {
+    eventually(TIMEOUT, "the server is set aside", || {
         for _ in 0..3 {
             servers[0].freeze();
             client.send("set probe 0 0 1\r\nx\r\n");
@@ -207,7 +207,7 @@ fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
         client.set(key, "new");
     }
     let mut returned = Client::connect(servers[0].addr());
-    eventually(PATIENCE, "it is refilled", || {
+    eventually(TIMEOUT, "it is refilled", || {
         let lacking = keys
             .iter()
             .find(|key| returned.get(key).as_deref() != Some(b"new"));
@@ -236,7 +236,7 @@ fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
         "1h",
     ];
     let mut routers = [(); 3].map(|()| router(&args));
-    eventually(PATIENCE, "all routers are in touch", || {
+    eventually(TIMEOUT, "all routers are in touch", || {
         match hearth(&routers[0], "status") {
             (0, text)
                 if routers
@@ -259,7 +259,7 @@ fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
     assert!(code != 0 && text.contains("still runs"), "{text}");
 
     routers[2].kill();
-    eventually(PATIENCE, "the router is removed", || {
+    eventually(TIMEOUT, "the router is removed", || {
         match hearth(&routers[1], &remove) {
             (0, _) => Ok(()),
             (_, text) if text.contains("removed already") => Ok(()),

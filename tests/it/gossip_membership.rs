@@ -15,7 +15,7 @@ use tests::{
 use crate::dns::has_servers;
 use crate::rejoining_servers::{read, write};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// A gossip seed address on which nothing listens.
 const UNUSED_SEED: &str = "127.0.0.1:1";
 
@@ -53,7 +53,7 @@ pub(crate) fn members_of(router: &Process) -> (Vec<Value>, String) {
 /// Waits until the router reports the member in one of these states.
 #[track_caller]
 pub(crate) fn has_state(router: &Process, member: &str, states: &[&str]) {
-    eventually(PATIENCE, &format!("{member} is {states:?}"), || {
+    eventually(TIMEOUT, &format!("{member} is {states:?}"), || {
         let (members, actual) = members_of(router);
         let found = members.iter().find(|known| known["address"] == member);
         match found.and_then(|known| known["state"].as_str()) {
@@ -76,7 +76,7 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
     let all = read(&mut client, "v", "at first");
     let mut all_found_until = |servers: &[&Process]| {
         let expected: Vec<String> = names(servers);
-        eventually(PATIENCE, "the pool changes", || {
+        eventually(TIMEOUT, "the pool changes", || {
             assert_eq!(read(&mut client, "v", "while servers change"), all);
             let (_, topology) = scrape::get(router.admin(), "/topology");
             let topology: Value = serde_json::from_str(&topology).map_err(|error| error.to_string())?;
@@ -97,7 +97,7 @@ fn nodes_and_a_router_find_each_other_and_come_and_go_without_a_loss() {
     // On SIGTERM a node announces that it is leaving, and keeps serving until its items have been copied.
     third.signal(Signal::TERM);
     all_found_until(&[&first, &second, &fourth]);
-    assert_eq!(third.wait(PATIENCE).code(), Some(0));
+    assert_eq!(third.wait(TIMEOUT).code(), Some(0));
     all_found_until(&[&first, &second, &fourth]);
 }
 
@@ -141,7 +141,7 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
         node(&seed(&first), &["--cluster-key", &ours, "--cluster", "bank"]),
     ];
     for complaint in ["another key", "the cluster \"bank\""] {
-        eventually(PATIENCE, "strangers are told apart", || {
+        eventually(TIMEOUT, "strangers are told apart", || {
             let log = first.stderr();
             if log.contains(complaint) { Ok(()) } else { Err(log) }
         });
@@ -151,7 +151,7 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
     let port = listener.local_addr().expect("an address").port();
     let asks = format!("127.0.0.1:{}", gossip_port_of(port));
     let third = node(&asks, &["--cluster-key", &ours]);
-    listener.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    listener.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let mut packet = [0; 2000];
     let length = listener.recv(&mut packet).expect("the node looks for its seed");
     let target = ([127, 0, 0, 1], gossip_port(first.addr().port()));
@@ -171,7 +171,7 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
             .send_to(b"stats\r\n", std::net::SocketAddr::from(target))
             .expect("it is sent");
     }
-    eventually(PATIENCE, "they are refused", || match refused() {
+    eventually(TIMEOUT, "they are refused", || match refused() {
         (stranger, garbage) if stranger > 0.0 && garbage > 0.0 => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -180,7 +180,7 @@ fn nodes_with_a_wrong_key_or_cluster_name_are_rejected_and_logged() {
         assert!(!output.contains(&seed(stranger)), "{output}");
     }
     has_servers(&router, members);
-    eventually(PATIENCE, "who hears of nobody says so", || {
+    eventually(TIMEOUT, "who hears of nobody says so", || {
         let log = third.stderr();
         if log.contains("nobody answers gossip") {
             Ok(())

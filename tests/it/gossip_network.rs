@@ -14,7 +14,7 @@ use crate::dns::has_servers;
 use crate::gossip_membership::{has_state, members_of};
 
 /// The test timeout. It is shorter than the time for which a member's network coordinates are remembered.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The gossip seeds given to every member.
 const SEEDS: &str = "10.0.0.1,10.0.0.2";
 const KEYS: usize = 300;
@@ -63,7 +63,7 @@ fn replicas_nearby_are_read() {
         let addresses = [1, 2, 3].map(|number| SocketAddr::from(([10, 0, 0, number], 11211)));
         let names = addresses.map(|address| address.to_string());
         has_servers(&router, names.to_vec());
-        eventually(PATIENCE, "the router knows how far they are", || {
+        eventually(TIMEOUT, "the router knows how far they are", || {
             let (members, actual) = members_of(&router);
             let micros = names.each_ref().map(|name| {
                 let member = members.iter().find(|member| member["address"] == **name);
@@ -86,7 +86,7 @@ fn replicas_nearby_are_read() {
                 .iter()
                 .map(|server| Client::connect(addresses[*server]))
                 .collect();
-            eventually(PATIENCE, when, || {
+            eventually(TIMEOUT, when, || {
                 let before: Vec<u64> = ways.iter_mut().map(|server| server.stat("cmd_get")).collect();
                 let found = client.try_get_all(&keys).expect("a reply").expect("values");
                 assert!(found.iter().all(Option::is_some), "{when}: misses");

@@ -14,11 +14,11 @@ use tests::{
     scrape,
 };
 
-use crate::dns::{PATIENCE, has_servers};
+use crate::dns::{TIMEOUT, has_servers};
 use crate::rejoining_servers::{read, write};
 
 /// Each step of a change needs several writes.
-const SLOW_PATIENCE: Duration = Duration::from_secs(300);
+const SLOW_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn pods(nodes: &[Process], staying: usize) -> Vec<Pod> {
     let pod = |(number, node): (usize, &Process)| Pod {
@@ -48,7 +48,7 @@ fn is_ready(router: &Process) -> Result<(), String> {
 
 fn router(api: &Api, coordinator: &str) -> Process {
     let router = start_router(api, coordinator);
-    eventually(PATIENCE, "the router is ready", || is_ready(&router));
+    eventually(TIMEOUT, "the router is ready", || is_ready(&router));
     router
 }
 
@@ -67,7 +67,7 @@ fn half_of_the_nodes_hand_their_items_over_together() {
     api.tell(&pods(&nodes, 3));
     for router in [&first, &second] {
         has_servers(router, (0..3).map(|number| format!("node-{number}")).collect());
-        eventually(PATIENCE, "the change is over", || {
+        eventually(TIMEOUT, "the change is over", || {
             let (_, change) = scrape::get(router.admin(), "/change");
             let phase =
                 serde_json::from_str::<serde_json::Value>(&change).map(|change| change["phase"].clone());
@@ -123,10 +123,10 @@ fn a_router_starts_and_changes_its_servers_while_writes_take_seconds() {
     api.delay_writes(Duration::from_millis(2200));
     let router = start_router(&api, "kubernetes://shop/cache");
     let mut client = Client::connect(router.addr());
-    eventually(SLOW_PATIENCE, "the router is ready", || is_ready(&router));
+    eventually(SLOW_TIMEOUT, "the router is ready", || is_ready(&router));
     client.set("key", "value");
     api.tell(&pods(&nodes, 2));
-    eventually(SLOW_PATIENCE, "the new node is in use", || {
+    eventually(SLOW_TIMEOUT, "the new node is in use", || {
         assert_eq!(client.get("key"), Some(b"value".to_vec()));
         match scrape::get(router.admin(), "/topology") {
             (200, topology) if topology.contains("node-1") => Ok(()),

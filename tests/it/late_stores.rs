@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
 
 /// Two servers behind two routers that have a rule for `user:…`.
@@ -206,7 +206,7 @@ fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
     assert!(taken.load(Ordering::Relaxed) > 0);
     let [mut client, _] = cluster.clients();
     // On a very slow machine, a brief value can occupy the lock.
-    eventually(PATIENCE, "the lock can be taken again", || {
+    eventually(TIMEOUT, "the lock can be taken again", || {
         let reply = client.ask("add lock 0 0 1\r\nx");
         (reply == "STORED").then_some(()).ok_or(reply)
     });
@@ -330,7 +330,7 @@ fn a_lost_marker_lets_no_late_store_stay() {
             );
         }
         for story in stories {
-            eventually(PATIENCE, "the router of the miss deletes the value", || {
+            eventually(TIMEOUT, "the router of the miss deletes the value", || {
                 let found = other.get(&format!("user:{story}false"));
                 found.map_or(Ok(()), |_| Err(format!("{program:?}: {story}")))
             });
@@ -386,7 +386,7 @@ fn a_change_during_an_outage_of_the_server_still_removes_a_late_store() {
         .iter()
         .for_each(|server| server.signal(Signal::CONT));
     other.ask("set user:1 0 0 3\r\nold");
-    eventually(PATIENCE, "the old value is gone", || {
+    eventually(TIMEOUT, "the old value is gone", || {
         other
             .get("user:1")
             .map_or(Ok(()), |_| Err("still there".to_owned()))
@@ -402,7 +402,7 @@ fn a_reload_of_the_rules_changes_which_keys_are_protected() {
     for (settings, is_dropped) in [("", true), ("store_within = 'off'\n", false)] {
         let rules = format!("{settings}{}", RULES.replace("user:", "post:"));
         fs::write(cluster.folder.path().join("rules.toml"), rules).expect("written");
-        eventually(PATIENCE, "the rules are read", || {
+        eventually(TIMEOUT, "the rules are read", || {
             let key = keys.next().expect("endless");
             client.get(&key);
             client.ask(&format!("delete {key}"));

@@ -13,7 +13,7 @@ use tests::{
 
 use crate::operator::hearth;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn config(router: &Process) -> Value {
     serde_json::from_str(&scrape::get(router.admin(), "/config").1).expect("JSON")
@@ -22,7 +22,7 @@ fn config(router: &Process) -> Value {
 /// Waits until the router has loaded the file with this `edition`, and has `server` in force.
 #[track_caller]
 fn expect(router: &Process, edition: u64, server: &Process) {
-    eventually(PATIENCE, "the pool has this edition and this server", || {
+    eventually(TIMEOUT, "the pool has this edition and this server", || {
         let pool = config(router)["config"]["pools"]["main"].clone();
         let is_it = pool["server_timeout"] == 30_000 + edition && pool["servers"] == json!([entry(server)]);
         is_it.then_some(()).ok_or(pool.to_string())
@@ -54,7 +54,7 @@ fn only_an_edit_of_the_list_and_post_reload_undo_a_replacement() {
     let start = || Process::start(Program::Router, &["-c", file, "--state", state]);
     let stop = |mut router: Process| {
         router.signal(Signal::TERM);
-        assert!(router.wait(PATIENCE).success());
+        assert!(router.wait(TIMEOUT).success());
     };
     let replace = |router: &Process| {
         let (code, text) = hearth(router, &format!("replace {} --yes", entry(&replacement)));

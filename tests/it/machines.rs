@@ -16,7 +16,7 @@ use tests::{
 };
 
 use crate::operator::hearth;
-use crate::operator_mistakes::{PATIENCE, change, nodes, router};
+use crate::operator_mistakes::{TIMEOUT, change, nodes, router};
 use crate::production::status_says;
 use crate::records::copy_folder;
 use crate::rejoining_servers::{KEYS, read, write};
@@ -67,7 +67,7 @@ impl Site {
             "-p",
             "0",
         ];
-        eventually(PATIENCE, "the router starts on its port", || {
+        eventually(TIMEOUT, "the router starts on its port", || {
             Process::try_start(Program::Router, &args)
         })
     }
@@ -80,7 +80,7 @@ fn role(router: &Process) -> Value {
 #[track_caller]
 fn all_follow(routers: &[&Process], coordinator: &Process, term: u64) {
     for router in routers {
-        eventually(PATIENCE, "the router follows the coordinator", || {
+        eventually(TIMEOUT, "the router follows the coordinator", || {
             let role = role(router);
             let follows = role["coordinator"]["address"] == coordinator.admin().to_string()
                 && role["coordinator"]["term"] == term
@@ -119,13 +119,13 @@ fn the_coordinator_hands_over_and_its_machine_is_retired() {
     assert!(succeeds(&second, "promote").contains("already"));
     all_follow(&[&first, &third], &second, 2);
     first.signal(rustix::process::Signal::TERM);
-    first.wait(PATIENCE);
+    first.wait(TIMEOUT);
     succeeds(&third, "remove n0 --yes");
     status_says(&third, 0, "2 routers");
 
     // A coordinator that has stopped in order is no lost router for its successor.
     second.signal(rustix::process::Signal::TERM);
-    second.wait(PATIENCE);
+    second.wait(TIMEOUT);
     succeeds(&third, "promote --yes");
     assert_eq!(
         change(&third)["cluster"]["routers"].as_array().map(Vec::len),
@@ -172,7 +172,7 @@ fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
     let clone = site.boot("first-cloned", None);
     all_follow(&[&clone], &first, 1);
     assert_ne!(role(&clone)["router"], role(&first)["router"]);
-    eventually(PATIENCE, "the process from before the reinstall is gone", || {
+    eventually(TIMEOUT, "the process from before the reinstall is gone", || {
         let said = status_says(&second, 0, "4 routers");
         let listed = change(&second)["cluster"]["routers"].as_array().map(Vec::len);
         let is_gone = listed == Some(4) && !said.contains("was restarted");

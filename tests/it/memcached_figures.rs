@@ -10,7 +10,7 @@ use tests::{
     scrape, settle,
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn router_of(server: &Process) -> Process {
     let router = Process::start(Program::Router, &["--sharded", &format!("a={}", server.addr())]);
@@ -35,7 +35,7 @@ fn extstore_adds_to_the_evictions_and_not_to_the_memory() {
     );
     let server = Process::start(Program::Memcached, &["-m", "32", "-o", &disk]);
     let (router, mut direct, mut keys) = (router_of(&server), Client::connect(server.addr()), 0..);
-    let evicted = eventually(PATIENCE, "extstore evicts", || {
+    let evicted = eventually(TIMEOUT, "extstore evicts", || {
         for key in keys.by_ref().take(20) {
             direct
                 .try_set(&format!("chunk:{key}"), 0, &[b'x'; 100_000])
@@ -47,7 +47,7 @@ fn extstore_adds_to_the_evictions_and_not_to_the_memory() {
         }
     });
     let evicted = f64::from(u32::try_from(evicted).expect("a few"));
-    eventually(PATIENCE, "the router exports all evictions", || {
+    eventually(TIMEOUT, "the router exports all evictions", || {
         let shown = figure(&router, "router_server_evictions_total");
         (shown >= evicted)
             .then_some(())
@@ -79,7 +79,7 @@ fn a_flush_that_the_server_refuses_is_no_event() {
             // The router has read the statistics anew once it exports a memory that only later stores explain.
             let mut reads_stats_after = |direct: &mut Client, keys: std::ops::Range<u32>| {
                 let least = f64::from(keys.end - keys.start) * 100_000.0;
-                eventually(PATIENCE, "the router reads the statistics", || {
+                eventually(TIMEOUT, "the router reads the statistics", || {
                     keys.clone()
                         .for_each(|key| direct.set(&format!("k{key}"), vec![b'x'; 100_000]));
                     client.get("k0");

@@ -12,7 +12,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn page(router: &Process, path: &str) -> Value {
     serde_json::from_str(&scrape::get(router.admin(), path).1).expect("JSON")
@@ -46,7 +46,7 @@ struct Misses<'p>(&'p Process, BTreeMap<&'static str, u64>);
 impl<'p> Misses<'p> {
     /// Waits until the router serves, and has asked its servers once.
     fn at(router: &'p Process) -> Self {
-        eventually(PATIENCE, "the router knows its servers", || {
+        eventually(TIMEOUT, "the router knows its servers", || {
             let servers = page(router, "/status")["pools"][0]["servers"].take();
             let is_known = |server: &Value| server["memory_limit_bytes"].is_u64();
             let is_ready = scrape::get(router.admin(), "/readyz").0 == 200;
@@ -61,7 +61,7 @@ impl<'p> Misses<'p> {
     fn read(&mut self, keys: &[String], reason: &'static str) -> u64 {
         let missed = read(self.0, keys);
         *self.1.entry(reason).or_default() += missed;
-        eventually(PATIENCE, reason, || {
+        eventually(TIMEOUT, reason, || {
             let metrics = scrape::metrics(self.0.admin());
             let reasons = metrics
                 .iter()
@@ -89,7 +89,7 @@ impl<'p> Misses<'p> {
 /// Waits until an event with these words is listed, and has cost `hits`.
 #[track_caller]
 fn expect_price(router: &Process, words: &str, hits: u64) {
-    eventually(PATIENCE, words, || {
+    eventually(TIMEOUT, words, || {
         let events = page(router, "/cluster/misses")["events"].take();
         let all = events.as_array().into_iter().flatten();
         let found = all.filter(|event| event["text"].as_str().is_some_and(|text| text.contains(words)));
@@ -179,7 +179,7 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
     let server = page(&second, "/status")["pools"][0]["servers"][1].take();
     assert!(lost > 0 && server["memory_bytes"].is_null(), "{server}");
     servers[1] = Process::restart_node(servers[1].addr());
-    eventually(PATIENCE, "n1 is read again", || {
+    eventually(TIMEOUT, "n1 is read again", || {
         let status = hearth(&second, "status");
         status.contains("All is well").then_some(()).ok_or(status)
     });
@@ -233,7 +233,7 @@ fn with_copies_a_delete_through_another_router_is_found_and_each_miss_counts_onc
 /// Waits until the sentence of a router or a node has these words, and returns it.
 #[track_caller]
 fn expect_sentence(process: &Process, (path, field): (&str, &str), words: &[&str]) -> String {
-    eventually(PATIENCE, "the sentence", || {
+    eventually(TIMEOUT, "the sentence", || {
         let sentence = page(process, path)[field].to_string();
         let is_there = words.iter().all(|words| sentence.contains(words));
         is_there.then(|| sentence.clone()).ok_or(sentence)
@@ -288,7 +288,7 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
     let state = ["--state", folder.path().to_str().expect("a plain path")];
     let (mut first, users) = (router(&servers, &state), keys("user:", 100));
     store(&first, &users);
-    eventually(PATIENCE, "both servers are in two steps of the charts", || {
+    eventually(TIMEOUT, "both servers are in two steps of the charts", || {
         let series = page(&first, "/history")["series"].take();
         let steps = |one: &Value| {
             one["memory_bytes"]
@@ -308,7 +308,7 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
             .ok_or("too few steps".to_owned())
     });
     first.signal(rustix::process::Signal::TERM);
-    assert!(first.wait(PATIENCE).success());
+    assert!(first.wait(TIMEOUT).success());
     for server in &mut servers {
         server.kill();
         *server = Process::restart_node(server.addr());
@@ -321,7 +321,7 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
     // A later run knows these restarts from its history, and does not log them as news.
     assert!(second.stderr().contains("server_restarted"));
     second.signal(rustix::process::Signal::TERM);
-    assert!(second.wait(PATIENCE).success());
+    assert!(second.wait(TIMEOUT).success());
     let third = router(&servers, &state);
     assert_eq!(Misses::at(&third).read(&keys("other:", 10), "unknown"), 10);
     assert!(!third.stderr().contains("server_restarted"), "{}", third.stderr());
@@ -367,7 +367,7 @@ fn only_a_request_with_the_token_gets_whole_keys() {
     );
     let _both_serve = (Misses::at(&first), Misses::at(&second));
     let line = [keys("session:", 50), vec!["session:alice".to_owned(); 50]].concat();
-    eventually(PATIENCE, "the other router's keys are shown", || {
+    eventually(TIMEOUT, "the other router's keys are shown", || {
         (0..20).for_each(|_| _ = read(&first, &line));
         let (whole, masked) = (
             hearth(&second, &format!("top --admin-token {token}")),
@@ -383,7 +383,7 @@ fn only_a_request_with_the_token_gets_whole_keys() {
         &first,
         &format!("delete --prefix session:alice --yes --admin-token {token}"),
     );
-    eventually(PATIENCE, "the delete is an event", || {
+    eventually(TIMEOUT, "the delete is an event", || {
         let header = format!("Authorization: Bearer {secret}\r\n");
         let (_, misses) = scrape::request(second.admin(), "GET", "/cluster/misses", &header, "");
         misses

@@ -15,7 +15,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: usize = 600;
 
 fn key(index: usize) -> String {
@@ -79,7 +79,7 @@ fn check(router: &Process, server: &Process, away: impl Fn(bool)) {
         assert!(refused.len() > 20, "it has keys: {refused:?}");
         read(&mut client, value, "while it is away");
         away(false);
-        eventually(PATIENCE, "it has caught up", || {
+        eventually(TIMEOUT, "it has caught up", || {
             let kept = read(&mut client, value, "when it is back");
             match (kept, pending(router)) {
                 (kept, 0.0) if kept == KEYS / 3 => Ok(()),
@@ -178,7 +178,7 @@ fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
     servers[0].signal(Signal::CONT);
     let router = start_router(&args);
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, "it has caught up", || {
+    eventually(TIMEOUT, "it has caught up", || {
         let kept = read(&mut client, "second", "after a restart of the router");
         match (kept, pending(&router)) {
             (kept, 0.0) if kept == KEYS / 3 => Ok(()),
@@ -205,7 +205,7 @@ fn no_router_reads_a_key_that_another_router_deleted() {
     let mut writer = start_router(&args);
     let reader = start_router(&args);
     let mut clients = [&writer, &reader].map(|router| Client::connect(router.addr()));
-    eventually(PATIENCE, "both routers serve", || {
+    eventually(TIMEOUT, "both routers serve", || {
         for client in &mut clients {
             for index in 0..KEYS {
                 let reply = client.try_set(&key(index), 0, b"first").expect("a reply");
@@ -224,7 +224,7 @@ fn no_router_reads_a_key_that_another_router_deleted() {
         "only sets: {refused:?}"
     );
     servers[0].signal(Signal::CONT);
-    eventually(PATIENCE, "it has caught up", || {
+    eventually(TIMEOUT, "it has caught up", || {
         let kept = read(reads, "second", "through the other router");
         match (kept, pending(&writer)) {
             (kept, 0.0) if kept == KEYS / 3 => Ok(()),
@@ -243,7 +243,7 @@ fn no_router_reads_a_key_that_another_router_deleted() {
     }
     writer.kill();
     servers[0].signal(Signal::CONT);
-    eventually(PATIENCE, "the server is emptied and read again", || {
+    eventually(TIMEOUT, "the server is emptied and read again", || {
         read(reads, "third", "after its router was killed");
         let mut lost = 0;
         for index in (0..KEYS).filter(|index| index % 3 == 2) {
@@ -287,7 +287,7 @@ fn a_second_outage_finds_no_values_of_the_first_in_the_gutter() {
     clients[1].set("k", "in the first outage");
     assert_eq!(gutter.get("k"), Some(b"in the first outage".to_vec()));
     servers[0].signal(Signal::CONT);
-    eventually(PATIENCE, "the server is back for all", || {
+    eventually(TIMEOUT, "the server is back for all", || {
         for client in &mut clients {
             client.set("k", "between");
         }

@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: usize = 30;
 
 /// Starts each kind of server behind a fault proxy: `cache-node`, and memcached if it is installed.
@@ -77,7 +77,7 @@ fn hits(router: &Process) -> usize {
 }
 
 fn fill(router: &Process) {
-    eventually(PATIENCE, "the router serves", || {
+    eventually(TIMEOUT, "the router serves", || {
         let mut client = Client::connect(router.addr());
         for number in 0..KEYS {
             client
@@ -94,7 +94,7 @@ fn expect_hits(router: &Process, expected: usize) -> Result<(), String> {
 }
 
 fn store(router: &Process, key: &str, value: &str) {
-    eventually(PATIENCE, "the value is stored", || {
+    eventually(TIMEOUT, "the value is stored", || {
         let reply = Client::connect(router.addr())
             .try_set(key, 0, value.as_bytes())
             .expect("a reply");
@@ -107,7 +107,7 @@ fn metric(router: &Process, name: &str) -> f64 {
 }
 
 fn await_metric(router: &Process, name: &str, expected: f64) {
-    eventually(PATIENCE, name, || match metric(router, name) {
+    eventually(TIMEOUT, name, || match metric(router, name) {
         found if (found - expected).abs() < 0.5 => Ok(()),
         found => Err(found.to_string()),
     });
@@ -130,7 +130,7 @@ fn release(server: &Process, link: &FaultProxy, router: &Process) {
     link.set(Fault::None);
     let mut client = Client::connect(router.addr());
     eventually(
-        PATIENCE,
+        TIMEOUT,
         "the write has arrived, or its connection was fenced",
         || {
             let has_arrived = direct.get("price").as_deref() == Some(b"old")
@@ -157,7 +157,7 @@ fn a_late_write_is_not_read_after_a_restart_of_its_router() {
         let second = router(folder.path(), &args);
         await_metric(&second, "router_invalidations_pending", 0.0);
         store(&second, "price", "new");
-        eventually(PATIENCE, "other keys are read", || expect_hits(&second, KEYS));
+        eventually(TIMEOUT, "other keys are read", || expect_hits(&second, KEYS));
         release(&server, &link, &second);
     }
 }
@@ -170,7 +170,7 @@ fn a_stuck_connection_costs_the_other_router_only_its_key() {
         link.forget_open();
         set_stalls(&pair.second);
         store(&pair.first, "price", "new");
-        eventually(PATIENCE, "other keys are read", || expect_hits(&pair.first, KEYS));
+        eventually(TIMEOUT, "other keys are read", || expect_hits(&pair.first, KEYS));
         release(&server, &link, &pair.first);
     }
 }
@@ -181,14 +181,14 @@ fn a_router_that_loses_its_network_has_its_keys_deleted_by_the_other() {
     for ((server, link), pool) in servers().zip(["--replicated", "--sharded"]) {
         let pair = Pair::start(pool, &format!("a={}", link.addr()));
         link.set_of(pair.second.pid(), Fault::Stall);
-        eventually(PATIENCE, "the delete is acknowledged", || {
+        eventually(TIMEOUT, "the delete is acknowledged", || {
             let reply = Client::connect(pair.second.addr()).ask("delete user:0");
             (reply == "NOT_FOUND").then_some(()).ok_or(reply)
         });
         assert_eq!(Client::connect(pair.first.addr()).get("user:0"), None);
         await_metric(&pair.second, "router_invalidations_pending", 0.0);
         assert_eq!(Client::connect(server.addr()).get("user:0"), None);
-        eventually(PATIENCE, "other keys are read", || {
+        eventually(TIMEOUT, "other keys are read", || {
             expect_hits(&pair.first, KEYS - 1)
         });
     }
@@ -215,7 +215,7 @@ fn notices_pass_through_the_servers_while_the_coordinator_is_away() {
         link.set(Fault::None);
         let [mut client, mut direct] = [&pair.second, &server].map(|process| Client::connect(process.addr()));
         eventually(
-            PATIENCE,
+            TIMEOUT,
             "the other router uses the server, and has deleted a key there",
             || {
                 client.try_set("probe", 0, b"v").expect("a reply");
@@ -249,7 +249,7 @@ fn return_from_a_snapshot(unseen_restarts: usize) {
     let address = node.addr();
     let stop = |node: &mut Process| {
         node.signal(Signal::TERM);
-        node.wait(PATIENCE);
+        node.wait(TIMEOUT);
     };
     let start = |items: &Path| {
         let (port, flags) = (address.port().to_string(), flags(items));
@@ -258,7 +258,7 @@ fn return_from_a_snapshot(unseen_restarts: usize) {
             &flags.each_ref().map(String::as_str),
         ]
         .concat();
-        eventually(PATIENCE, "the port is free", || {
+        eventually(TIMEOUT, "the port is free", || {
             Process::try_start(Program::CacheNode, &args)
         })
     };
@@ -272,7 +272,7 @@ fn return_from_a_snapshot(unseen_restarts: usize) {
         fs::copy(file.path(), snapshot.join(file.file_name())).expect("room");
     }
     node = start(&items);
-    eventually(PATIENCE, "it is warm", || expect_hits(&first, KEYS));
+    eventually(TIMEOUT, "it is warm", || expect_hits(&first, KEYS));
     assert_eq!(Client::connect(first.addr()).ask("delete user:0"), "DELETED");
     stop(&mut first);
     stop(&mut node);

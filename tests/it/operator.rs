@@ -16,7 +16,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: usize = 300;
 
 /// Starts `servers` servers, of which the routers use the first two.
@@ -82,7 +82,7 @@ fn succeeds(router: &Process, words: &str) -> Value {
 #[track_caller]
 pub(crate) fn is_well(fleet: &Fleet) {
     for router in fleet.running() {
-        eventually(PATIENCE, "all is well", || {
+        eventually(TIMEOUT, "all is well", || {
             let (code, output, _) = run(router, "status --json");
             let status: Value = serde_json::from_str(&output).expect("JSON");
             let routers = status["routers"].as_array().into_iter().flatten();
@@ -161,11 +161,11 @@ fn changes_keep_all_hits_and_outlive_a_restart_of_the_routers() {
         for router in fleet.running() {
             assert_eq!(servers(router), [moved.clone(), third.clone()]);
             // A router that the machine has stalled reads nothing for a moment. A lost key would stay a miss.
-            eventually(PATIENCE, "all keys are hits", || match hits(router, "k") {
+            eventually(TIMEOUT, "all keys are hits", || match hits(router, "k") {
                 KEYS => Ok(()),
                 hits => Err(format!("{hits} hits")),
             });
-            eventually(PATIENCE, "the log names the list in force", || {
+            eventually(TIMEOUT, "the log names the list in force", || {
                 let log = router.stderr();
                 log.contains(&format!("{moved},{third}")).then_some(()).ok_or(log)
             });
@@ -243,7 +243,7 @@ fn wait_does_not_end_while_a_change_waits() {
     let list = json!({"servers": fleet.listed(&[0, 1, 2])}).to_string();
     // The router answers this request only after some seconds, or when the change has begun.
     let _request = scrape::ask(router.admin(), "POST", "/topology", "", &list).expect("a connection");
-    eventually(PATIENCE, "status names the cure", || {
+    eventually(TIMEOUT, "status names the cure", || {
         match hearth(router, "status") {
             (1, text) if text.contains("hearth confirm") => Ok(()),
             (_, text) => Err(text),
@@ -268,7 +268,7 @@ fn status_shows_a_leaving_server_and_its_failure_at_once() {
     let router = fleet.router(0).expect("it runs");
     store(router, "k");
     assert_eq!(hearth(router, "remove n1 --yes --within 1ms").0, 1);
-    eventually(PATIENCE, "the server is shown", || match status(&fleet) {
+    eventually(TIMEOUT, "the server is shown", || match status(&fleet) {
         (0, text) if text.contains("n1 leaving") && text.contains("migrating items") => Ok(()),
         (_, text) => Err(text),
     });
@@ -294,7 +294,7 @@ fn status_top_and_key_show_what_the_clients_of_other_routers_do() {
         .for_each(|key| client.set(&key, "value"));
     let mut line = vec!["hot:\x1b[2J".to_owned(); 5];
     line.extend(["large:1", "none:1", "none:2"].map(str::to_owned));
-    eventually(PATIENCE, "status and top show the traffic", || {
+    eventually(TIMEOUT, "status and top show the traffic", || {
         for number in (100..140).cycle().take(200) {
             let line = [&line[..], &others(number)].concat();
             client.try_get_all(&line).expect("a reply").expect("no error");
@@ -312,7 +312,7 @@ fn status_top_and_key_show_what_the_clients_of_other_routers_do() {
         let is_shown = text.contains("Hit rate 80.0 %") && rows.all(|row| text.contains(&row));
         is_shown.then_some(()).ok_or(text)
     });
-    eventually(PATIENCE, "both copies hold the value", || {
+    eventually(TIMEOUT, "both copies hold the value", || {
         let (_, text) = hearth(asked, "key hot:\x1b[2J");
         (text.matches(" hit ").count() == 2 && text.contains(r"value\x07"))
             .then_some(())
@@ -334,7 +334,7 @@ fn a_deleted_prefix_does_not_return_after_an_outage_and_a_killed_router() {
         store(fleet.router(0).expect("it runs"), prefix);
     }
     fleet.link(1).set(Fault::Cut);
-    eventually(PATIENCE, "the delete is accepted", || {
+    eventually(TIMEOUT, "the delete is accepted", || {
         match hearth(fleet.router(1).expect("it runs"), "delete --prefix shop: --yes") {
             (0, _) => Ok(()),
             (_, text) => Err(text),
@@ -350,14 +350,14 @@ fn a_deleted_prefix_does_not_return_after_an_outage_and_a_killed_router() {
             fleet.start_router(1, &[0, 1]);
         }
         for router in fleet.running() {
-            eventually(PATIENCE, "the other keys are read again", || {
+            eventually(TIMEOUT, "the other keys are read again", || {
                 let others = hits(router, "shop-");
                 assert_eq!(hits(router, "shop:"), 0);
                 (others == KEYS).then_some(()).ok_or(format!("{others} hits"))
             });
         }
     }
-    eventually(PATIENCE, "the server has deleted the keys", || {
+    eventually(TIMEOUT, "the server has deleted the keys", || {
         match hits(fleet.server(1), "shop:") {
             0 => Ok(()),
             left => Err(format!("{left} are left")),
@@ -408,7 +408,7 @@ fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
     assert_eq!(client.ask("mg YSBi b"), "EN");
     assert!(client.get("user:1").is_none() && client.get("user:10").is_some());
     for node in &nodes {
-        eventually(PATIENCE, "the copy is gone", || {
+        eventually(TIMEOUT, "the copy is gone", || {
             match Client::connect(node.addr()).get("user:1") {
                 Some(value) if value == b"v" => Err("it has the value".to_owned()),
                 _ => Ok(()),
@@ -429,7 +429,7 @@ fn the_delete_of_a_key_whose_server_is_down_succeeds_only_if_it_is_saved() {
             &[&["-t", "1", "--sharded", &server], more].concat(),
         );
         let ends_with = |words, wanted| {
-            eventually(PATIENCE, words, || {
+            eventually(TIMEOUT, words, || {
                 let (code, text) = hearth(&router, words);
                 (code == wanted).then_some(()).ok_or(text)
             });

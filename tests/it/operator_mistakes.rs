@@ -17,7 +17,7 @@ use tests::{
 use crate::rejoining_servers::{KEYS, list, read, used, write};
 use crate::router_tls::cert;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn nodes(count: usize) -> Vec<Process> {
     (0..count)
@@ -38,7 +38,7 @@ pub(crate) fn change(router: &Process) -> Value {
 /// Waits until the response of `GET /change` contains `what`.
 #[track_caller]
 pub(crate) fn says(router: &Process, what: &str) {
-    eventually(PATIENCE, what, || match change(router).to_string() {
+    eventually(TIMEOUT, what, || match change(router).to_string() {
         found if found.contains(what) => Ok(()),
         found => Err(found),
     });
@@ -47,7 +47,7 @@ pub(crate) fn says(router: &Process, what: &str) {
 #[track_caller]
 pub(crate) fn uses(router: &Process, names: &[&str]) {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
-    eventually(PATIENCE, "the router uses these servers", || match used(router) {
+    eventually(TIMEOUT, "the router uses these servers", || match used(router) {
         used if used == names => Ok(()),
         used => Err(format!("{used:?}: {}", change(router))),
     });
@@ -197,7 +197,7 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
 
     etcd.restart_empty();
     for router in &routers {
-        eventually(PATIENCE, "both routers are back", || match change(router) {
+        eventually(TIMEOUT, "both routers are back", || match change(router) {
             text if text["cluster"]["routers"]
                 .as_array()
                 .is_some_and(|routers| routers.len() == 2) =>
@@ -262,7 +262,7 @@ fn a_foreign_cache_in_the_first_server_list_is_not_emptied() {
     says(&router, "server of another cluster");
     assert!((0..KEYS).all(|index| theirs.get(&format!("theirs-{index}")).is_some()));
     post(&router, &list(&servers, &[0, 1, 2]), r#", "force": true"#);
-    eventually(PATIENCE, "what is not its own is deleted", || {
+    eventually(TIMEOUT, "what is not its own is deleted", || {
         match theirs.stat("curr_items") {
             left if left < KEYS as u64 / 2 => Ok(()),
             left => Err(format!("{left} items: {}", change(&router))),

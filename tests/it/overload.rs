@@ -18,7 +18,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn hearth(router: &Process, command: &str) -> (Option<i32>, String) {
     let line = format!("{command} --router {}", router.admin());
@@ -28,7 +28,7 @@ fn hearth(router: &Process, command: &str) -> (Option<i32>, String) {
 
 /// Calls `provoke` until the command and the page both report the problem `code`.
 fn expect_problem(router: &Process, code: &str, mut provoke: impl FnMut()) {
-    eventually(PATIENCE, code, || {
+    eventually(TIMEOUT, code, || {
         provoke();
         let (exit, status) = hearth(router, "status --json");
         let page: Value = serde_json::from_str(&scrape::get(router.admin(), "/cluster").1).expect("JSON");
@@ -53,7 +53,7 @@ fn refused_clients_are_a_problem_until_they_are_served_again() {
         drop(Client::connect(cluster.addr()))
     });
     drop(idle);
-    eventually(PATIENCE, "all is well again", || {
+    eventually(TIMEOUT, "all is well again", || {
         match hearth(cluster.router(), "status") {
             (Some(0), _) => Ok(()),
             (_, status) => Err(status),
@@ -69,7 +69,7 @@ fn a_server_at_its_limit_of_connections_is_not_to_be_restarted() {
         &["-t", "1", "--sharded", &node.addr().to_string()],
     );
     let mut idle = Vec::from_iter((0..30).map(|_| Client::connect(node.addr())));
-    eventually(PATIENCE, "the limit is named", || {
+    eventually(TIMEOUT, "the limit is named", || {
         idle.push(Client::connect(node.addr()));
         let (exit, status) = hearth(&router, "status");
         let is_named = status.contains("limit of connections") && !status.contains("Start it again");
@@ -127,7 +127,7 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
         }
         let checked = scope.spawn(|| {
             expect_problem(&router, "server_overloaded", || {});
-            eventually(PATIENCE, "the latency includes the wait", || {
+            eventually(TIMEOUT, "the latency includes the wait", || {
                 let checks: Value =
                     serde_json::from_str(&scrape::get(router.admin(), "/cluster/checks").1).expect("JSON");
                 match checks["pools"][0]["servers"][0]["latency_seconds"].as_f64() {
@@ -152,7 +152,7 @@ fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
     let router = Process::start(Program::Router, &[&DEFAULT_TIMEOUTS[..], &args].concat());
     let is_used = || {
         let mut client = Client::connect(router.addr());
-        eventually(PATIENCE, "the router serves", || {
+        eventually(TIMEOUT, "the router serves", || {
             match client.try_set("untouched-too", 0, b"1") {
                 Ok(reply) if reply == "STORED" && client.get("untouched-too").is_some() => Ok(()),
                 reply => Err(format!("{reply:?}")),
@@ -164,7 +164,7 @@ fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
     node.freeze();
     thread::scope(|scope| {
         for loader in 0..40 {
-            let mut client = Client::try_connect(router.addr(), PATIENCE).expect("a connection");
+            let mut client = Client::try_connect(router.addr(), TIMEOUT).expect("a connection");
             scope.spawn(move || {
                 let sets = (0..6000).map(|key| format!("set new:{loader}:{key} 0 0 1 noreply\r\nx\r\n"));
                 client.send(String::from_iter(sets));

@@ -9,7 +9,7 @@ use tests::process::{Process, Program};
 use tests::relay::relay;
 use tests::{eventually, scrape};
 
-use crate::operator_mistakes::PATIENCE;
+use crate::operator_mistakes::TIMEOUT;
 
 /// What the relays have seen. Each thread of a router has its own connection to a server.
 #[derive(Default)]
@@ -45,7 +45,7 @@ fn a_copy_does_not_end_the_pending_delete_of_a_newer_write() {
     });
     let seen = || seen.lock().expect("no holder panics");
     let until = |what: &str, is_so: &dyn Fn() -> bool| {
-        eventually(PATIENCE, what, || {
+        eventually(TIMEOUT, what, || {
             is_so().then_some(()).ok_or("not yet".to_owned())
         });
     };

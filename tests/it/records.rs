@@ -18,7 +18,7 @@ use tests::{
     scrape,
 };
 
-use crate::operator_mistakes::{PATIENCE, change, nodes, post, router, says, uses};
+use crate::operator_mistakes::{TIMEOUT, change, nodes, post, router, says, uses};
 use crate::rejoining_servers::{KEYS, list, read, write};
 
 /// The number of keys that still have a value after [`write`].
@@ -151,7 +151,7 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
     etcd.signal(Signal::STOP);
     restarts.kill();
     let restarted = start("restarts");
-    eventually(PATIENCE, "it is ready", || {
+    eventually(TIMEOUT, "it is ready", || {
         match scrape::get(restarted.admin(), "/readyz") {
             (200, _) => Ok(()),
             (_, why) => Err(why),
@@ -246,7 +246,7 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
         );
         give(&files[1], &servers, route);
         for router in [&early, &late] {
-            eventually(PATIENCE, "it has switched", || {
+            eventually(TIMEOUT, "it has switched", || {
                 let (_, topology) = scrape::get(router.admin(), "/topology");
                 let has_it = topology.to_lowercase().contains(&hash.to_lowercase());
                 has_it.then_some(()).ok_or(topology)
@@ -295,7 +295,7 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
     give(1, "b", "a");
     Client::connect(servers[1].addr()).set("place", "b");
     for router in [&early, &late] {
-        eventually(PATIENCE, "it reads pool b", || {
+        eventually(TIMEOUT, "it reads pool b", || {
             let reply = Client::connect(router.addr()).ask("mg place");
             if reply == "HD" { Ok(()) } else { Err(reply) }
         });
@@ -340,14 +340,14 @@ fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
         read(&mut Client::connect(late.addr()), "new", "while the files differ");
         give(1, prefix);
         for router in [&early, &late] {
-            eventually(PATIENCE, "it has switched", || {
+            eventually(TIMEOUT, "it has switched", || {
                 // The last switch returns to the first keys, so it deletes what the server has of them.
                 Client::connect(servers[0].addr()).set(&format!("{prefix}step{step}"), "1");
                 let reply = Client::connect(router.addr()).ask(&format!("mg step{step}"));
                 if reply == "HD" { Ok(()) } else { Err(reply) }
             });
         }
-        eventually(PATIENCE, "nothing waits", || {
+        eventually(TIMEOUT, "nothing waits", || {
             let change = change(&early).to_string();
             if change.contains("does not have it yet") {
                 Err(change)
@@ -391,10 +391,10 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
         };
         let stop = |mut router: Process| {
             router.signal(Signal::TERM);
-            assert!(router.wait(PATIENCE).success());
+            assert!(router.wait(TIMEOUT).success());
         };
         let finds = |router: &Process, key: &str| {
-            eventually(PATIENCE, name, || {
+            eventually(TIMEOUT, name, || {
                 match Client::connect(router.addr()).ask(&format!("mg {key}")) {
                     reply if reply == "HD" => Ok(()),
                     reply => Err(reply),
@@ -429,7 +429,7 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
         etcd.signal(Signal::STOP);
         let away = start("away");
         let until = now() + Duration::from_secs(4);
-        eventually(PATIENCE, "it has had time to look", || {
+        eventually(TIMEOUT, "it has had time to look", || {
             assert_eq!(scrape::get(away.admin(), "/readyz").0, 503);
             if now() < until {
                 Err("not yet".to_owned())

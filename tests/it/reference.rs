@@ -27,7 +27,7 @@ use crate::{
     surface::has_flag,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
 const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// The heading of the options that several commands of `loadtest` end with.
@@ -210,7 +210,7 @@ fn the_page_of_metrics_has_those_that_are_served() {
     let folder = TempDir::new().expect("a scratch folder");
     let database = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let processes = with_all_metrics(&folder, &database);
-    let [node, router, ejecting] = eventually(PATIENCE, "all metrics are served", || {
+    let [node, router, ejecting] = eventually(TIMEOUT, "all metrics are served", || {
         let served = processes
             .each_ref()
             .map(|process| scrape::get(process.admin(), "/metrics").1);

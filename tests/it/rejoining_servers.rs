@@ -15,7 +15,7 @@ use tests::{
 };
 
 /// A long timeout, because a resize may have to wait for requests from before the previous resize.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const KEYS: usize = 600;
 
 /// How the router gets its new server list: by `POST /topology` or from the configuration file.
@@ -66,7 +66,7 @@ impl Pool {
                 files::replace(&self.folder.path().join("router.json"), config(&list));
             }
         }
-        eventually(PATIENCE, "the router uses the new list", || {
+        eventually(TIMEOUT, "the router uses the new list", || {
             let names: BTreeSet<String> = to.iter().map(|server| format!("n{server}")).collect();
             let used = used(&self.router);
             if used == names {
@@ -204,7 +204,7 @@ fn a_server_that_cannot_be_emptied_is_not_read_until_it_was() {
         "while the server that returned stands still",
     );
     pool.servers[2].signal(Signal::CONT);
-    eventually(PATIENCE, "it is asked again", || {
+    eventually(TIMEOUT, "it is asked again", || {
         read(&mut client, "second", "when the server goes on");
         match client.try_set(&its_own, 0, b"second") {
             Ok(reply) if reply == "STORED" => Ok(()),
@@ -287,7 +287,7 @@ fn old_owners_delete_only_the_keys_that_moved_to_a_new_server() {
         let (others, _shared): (Vec<&String>, Vec<_>) =
             theirs.iter().partition(|key| client.get(key).is_none());
         pool.change(&[0, 1, 2, 3]);
-        eventually(PATIENCE, "the others have forgotten", || are_clean(&pool.router));
+        eventually(TIMEOUT, "the others have forgotten", || are_clean(&pool.router));
         let has = |client: &mut Client| {
             (0..KEYS)
                 .filter(|index| client.get(&key(*index)).is_some())
@@ -348,7 +348,7 @@ fn clients_are_served_during_a_long_key_listing() {
         .iter()
         .map(|server| Client::connect(server.addr()))
         .collect();
-    eventually(PATIENCE, "all of them are there", || {
+    eventually(TIMEOUT, "all of them are there", || {
         match all
             .iter_mut()
             .map(|server| server.stat("curr_items"))
@@ -362,7 +362,7 @@ fn clients_are_served_during_a_long_key_listing() {
     pool.change(&[0, 1, 2, 3]);
     let mut client = Client::connect(pool.router.addr());
     // Allow extra time, because a quarter of the items must be copied before the cleanup.
-    eventually(PATIENCE * 4, "the servers are clean", || {
+    eventually(TIMEOUT * 4, "the servers are clean", || {
         write(&mut client, "v");
         are_clean(&pool.router)
     });

@@ -16,12 +16,12 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node(port: u16) -> Process {
     let port = port.to_string();
     let args = ["-p", &port, "-l", "127.0.0.1", "-m", "64", "-t", "1"];
-    eventually(PATIENCE, "the port is free", || {
+    eventually(TIMEOUT, "the port is free", || {
         Process::try_start(Program::CacheNode, &args)
     })
 }
@@ -69,7 +69,7 @@ fn traffic(router: &Process, seed: usize, over: &Arc<AtomicBool>) -> thread::Joi
 /// Waits until every router has a delete pending.
 fn await_missed(routers: &[Process]) {
     for router in routers {
-        eventually(PATIENCE, "the loss is noticed", || {
+        eventually(TIMEOUT, "the loss is noticed", || {
             let metrics = scrape::metrics(router.admin());
             match scrape::sum(&metrics, "router_invalidations_pending", &[]) {
                 0.0 => Err("nothing is pending".to_owned()),
@@ -85,7 +85,7 @@ fn await_hits(routers: &[Process]) {
         .iter()
         .map(|router| Client::connect(router.addr()))
         .collect();
-    eventually(PATIENCE, "keys just set are hits", || {
+    eventually(TIMEOUT, "keys just set are hits", || {
         for client in &mut clients {
             for key in 0..100 {
                 let key = format!("own{key}");

@@ -10,7 +10,7 @@ use tests::{
     process::{Process, Program},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Builds `keys` quiet binary gets, which get a reply only on a hit, followed by a `noop`.
 fn binary_quiet_gets(keys: usize) -> Vec<u8> {
@@ -90,7 +90,7 @@ fn ask_and_leave(
     hasty.send(requests);
     drop(hasty);
     let mut client = cluster.client();
-    eventually(PATIENCE, what, || match done(&mut client) {
+    eventually(TIMEOUT, what, || match done(&mut client) {
         true => Ok(()),
         false => Err("not yet".to_owned()),
     });
@@ -150,7 +150,7 @@ fn requests_beyond_the_first_read_are_executed_after_a_close() {
     drop(hasty);
     cluster.servers[0].signal(rustix::process::Signal::CONT);
     let mut client = cluster.client();
-    eventually(PATIENCE, "all sets are carried out", || {
+    eventually(TIMEOUT, "all sets are carried out", || {
         let missing = (0..90).filter(|number| client.get(&format!("key{number}")).is_none());
         match missing.count() {
             0 => Ok(()),
@@ -172,7 +172,7 @@ fn watch_connections_are_closed_when_the_watcher_disconnects() {
         })
         .collect();
     drop(watchers);
-    eventually(PATIENCE, "the connections are closed", || {
+    eventually(TIMEOUT, "the connections are closed", || {
         let now = cluster.router().fds();
         // Allow for a few file descriptors that the async runtimes open for themselves.
         if now <= before + 2 {

@@ -11,7 +11,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough large sets to overflow the kernel's socket buffers while the server is not reading.
 const SETS: usize = 40;
 const VALUE_LEN_BYTES: usize = 1024 * 1024 - 1024;
@@ -59,7 +59,7 @@ fn requests_that_time_out_in_the_queue_never_reach_the_server() {
     let counted = scrape::sum(&metrics, "router_upstream_errors_total", &["error=\"late\""]);
     assert_eq!(counted, never_sent.len() as f64);
     node.signal(Signal::CONT);
-    eventually(PATIENCE, "the server answers again", || {
+    eventually(TIMEOUT, "the server answers again", || {
         match client.try_set("after", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -101,7 +101,7 @@ fn a_server_that_is_still_sending_is_not_given_up() {
     let router = Process::start(Program::Router, &args);
     let mut client = Client::connect(router.addr());
     assert_eq!(client.get("slow"), Some(b"xxxxxxxxx".to_vec()));
-    eventually(PATIENCE, "the server answers others", || {
+    eventually(TIMEOUT, "the server answers others", || {
         match client.get("quick") {
             Some(_) => Ok(()),
             None => Err("a miss".to_owned()),

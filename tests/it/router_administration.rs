@@ -19,7 +19,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn node() -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
@@ -60,7 +60,7 @@ fn a_drained_server_gets_no_requests_until_it_is_undrained() {
         .collect();
     assert!(!of_n1.is_empty() && of_n1.len() < keys.len());
     assert_eq!(post(router, "/servers/drain", r#"{"server": "n1"}"#), 202);
-    eventually(PATIENCE, "the workers have heard of it", || {
+    eventually(TIMEOUT, "the workers have heard of it", || {
         match client.try_set(of_n1[0], 0, b"v") {
             Ok(reply) if reply.contains("drained by an operator") => Ok(()),
             other => Err(format!("{other:?}")),
@@ -73,7 +73,7 @@ fn a_drained_server_gets_no_requests_until_it_is_undrained() {
     assert!(servers.contains("\"drained\": true"), "{servers}");
     assert_eq!(post(router, "/servers/undrain", r#"{"server": "n1"}"#), 202);
     let (written, others) = of_n1.split_first().expect("some");
-    eventually(PATIENCE, "it is asked again", || {
+    eventually(TIMEOUT, "it is asked again", || {
         let missing = others.iter().filter(|key| client.get(key).is_none()).count();
         if missing == 0 {
             Ok(())
@@ -144,7 +144,7 @@ fn a_config_map_that_is_swapped_under_load_costs_no_request() {
     for round in 2..8 {
         let servers: &[&Process] = if round % 2 == 0 { &[&one, &two] } else { &[&one] };
         publish(folder.path(), &format!("..{round}"), &config(servers));
-        eventually(PATIENCE, "the swap is seen", || {
+        eventually(TIMEOUT, "the swap is seen", || {
             let (_, topology) = scrape::get(router.admin(), "/topology");
             if topology.contains(&two.addr().to_string()) == (servers.len() == 2) {
                 Ok(())
@@ -221,7 +221,7 @@ fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
         while stopped.recv_timeout(Duration::from_millis(1))
             == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
         {
-            match Client::try_connect(addr, PATIENCE) {
+            match Client::try_connect(addr, TIMEOUT) {
                 Ok(mut client) => {
                     // The old router may close a connection before reading its request, so a missing reply is
                     // not a failure.
@@ -236,7 +236,7 @@ fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
         (refused, served)
     });
     let new = Process::try_start(Program::Router, &args).expect("the successor starts");
-    assert_eq!(old.wait(PATIENCE).code(), Some(0));
+    assert_eq!(old.wait(TIMEOUT).code(), Some(0));
     drop(stop);
     let (refused, served) = knocking.join().expect("no panic");
     assert!(refused.is_empty() && served > 0, "{served} served, {refused:?}");
@@ -245,7 +245,7 @@ fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
     assert!(body.contains("\"pending\": 1"), "{body}");
     nodes[1].signal(rustix::process::Signal::CONT);
     let mut direct = Client::connect(nodes[1].addr());
-    eventually(PATIENCE * 2, "the successor pays", || match direct.get("k") {
+    eventually(TIMEOUT * 2, "the successor pays", || match direct.get("k") {
         None => Ok(()),
         Some(_) => Err("still there".into()),
     });

@@ -17,7 +17,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The path of a test certificate or key from cache-node's tests.
 ///
@@ -62,7 +62,7 @@ fn over_tls(node: &Process) -> String {
 #[track_caller]
 fn reaches(router: &Process) -> Client {
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, "the server is reached", || {
+    eventually(TIMEOUT, "the server is reached", || {
         match client.try_set("k", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -75,7 +75,7 @@ fn reaches(router: &Process) -> Client {
 #[track_caller]
 fn does_not_reach(router: &Process) {
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, "the server was tried", || {
+    eventually(TIMEOUT, "the server was tried", || {
         let reply = client.try_set("k", 0, b"v").map_err(|error| error.to_string())?;
         assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
         let tkos = scrape::metrics(router.admin());
@@ -218,7 +218,7 @@ fn each_pool_has_its_own_tls_settings() {
     );
     let mut client = Client::connect(router.addr());
     for key in ["p:1", "s:1", "c:1"] {
-        eventually(PATIENCE, "each pool stores", || {
+        eventually(TIMEOUT, "each pool stores", || {
             match client.try_set(key, 0, b"v") {
                 Ok(reply) if reply == "STORED" => Ok(()),
                 other => Err(format!("{key}: {other:?}")),
@@ -277,14 +277,14 @@ fn pools_have_authorities_and_certificates_of_their_own() {
             &["with=\"servers\"", &result],
         )
     };
-    eventually(PATIENCE, "both kinds are counted", || {
+    eventually(TIMEOUT, "both kinds are counted", || {
         match (handshakes("made"), handshakes("failed")) {
             (made, failed) if made >= 1.0 && failed >= 1.0 => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
     // The two failing pools are probed repeatedly, so their handshake error appears in `/config`.
-    eventually(PATIENCE, "the reason is told", || {
+    eventually(TIMEOUT, "the reason is told", || {
         let (_, body) = scrape::get(router.admin(), "/config");
         if body.contains("\"tls_last_handshake_error\": \"127.0.0.1: ") {
             Ok(())
@@ -308,7 +308,7 @@ fn pools_have_authorities_and_certificates_of_their_own() {
         )
     };
     fs::write(&root, "nothing").expect("written");
-    eventually(PATIENCE, "a bad authority is told of", || match bad() {
+    eventually(TIMEOUT, "a bad authority is told of", || match bad() {
         1.0 => Ok(()),
         other => Err(format!("{other}")),
     });
@@ -478,12 +478,12 @@ fn new_certificates_are_loaded_without_a_restart_and_bad_ones_are_ignored() {
     let shown = || python(Path::new("python3"), PYTHON, addr.port(), None);
     assert_eq!(shown().as_deref(), Ok("first"));
     put("second");
-    eventually(PATIENCE, "the second certificate is shown", || match shown() {
+    eventually(TIMEOUT, "the second certificate is shown", || match shown() {
         Ok(name) if name == "second" => Ok(()),
         other => Err(format!("{other:?}")),
     });
     fs::write(&ours, "no certificate").expect("written");
-    eventually(PATIENCE, "a bad one is told of", || {
+    eventually(TIMEOUT, "a bad one is told of", || {
         let (_, config) = scrape::get(router.admin(), "/config");
         if config.contains("cert.pem: ") {
             Ok(())

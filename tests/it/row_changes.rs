@@ -10,7 +10,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RULES: &str = r#"
 [[rule]]
 table = "public.users"
@@ -133,7 +133,7 @@ fn changes_wait_for_a_server_that_is_down_or_are_stored() {
     let mut direct = Client::connect(node.addr());
     store(&mut direct, &["user:7"]);
     let _router = Process::start(Program::Router, &args);
-    eventually(PATIENCE, "the stored delete reaches the server", || {
+    eventually(TIMEOUT, "the stored delete reaches the server", || {
         direct
             .get("user:7")
             .map_or(Ok(()), |_| Err("still there".to_owned()))
@@ -177,7 +177,7 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
 
     rules(&folder, RULES);
     eventually(
-        PATIENCE,
+        TIMEOUT,
         "the router reads the rules again",
         || match scrape::post(router.admin(), "/changes", &change) {
             (200, _) => Ok(()),

@@ -12,7 +12,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const IN_A_HANDLE: &str = r#"{"pools": {"A": {"servers": ["SERVER"]}},
     "route": {"type": "LeaseRoute", "target": "PoolRoute|A", "serve_stale": "1h"}}"#;
@@ -87,7 +87,7 @@ impl Cluster {
     /// Returns a key for which a client has just been served the stale value. It retries, because on a busy
     /// machine the first client's lease may expire too early.
     fn stale_key(&self) -> String {
-        eventually(PATIENCE, "the last value", || {
+        eventually(TIMEOUT, "the last value", || {
             let key = self.popular_key();
             self.lose(&key);
             match self.second_read(&key) {

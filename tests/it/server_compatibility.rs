@@ -16,7 +16,7 @@ use tests::{
 
 const KEYS: usize = 300;
 /// The time limit for the router to use a server again.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A group of test servers that are all of the same kind.
 enum Servers {
@@ -178,7 +178,7 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
             for addr in &addrs[..2] {
                 let mut server = Client::connect(*addr);
                 server.ask("delete hearth.debts");
-                eventually(PATIENCE, &format!("{kind}: the flag is back"), || {
+                eventually(TIMEOUT, &format!("{kind}: the flag is back"), || {
                     let flags = server.get("hearth.debts").unwrap_or_default();
                     (!flags.is_empty())
                         .then_some(())
@@ -187,7 +187,7 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
             }
             link.set(Fault::None);
             for router in &routers {
-                eventually(PATIENCE, &format!("{kind}: all replicas are read"), || {
+                eventually(TIMEOUT, &format!("{kind}: all replicas are read"), || {
                     let metrics = scrape::metrics(router.admin());
                     let of_all = |name: &str| scrape::sum(&metrics, name, &[]);
                     match (
@@ -255,7 +255,7 @@ fn a_delete_is_replayed_after_a_server_ran_out_of_connections() {
     assert!(!reply.contains("Too many"), "{reply}");
     drop(others);
     eventually(
-        PATIENCE,
+        TIMEOUT,
         "the server is used again, without what was deleted",
         || {
             assert_eq!(client.get("k"), None);

@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const KEYS: usize = 200;
 
 fn nodes(count: usize) -> Vec<Process> {
@@ -52,7 +52,7 @@ fn change(router: &Process, servers: &[String]) -> Value {
 /// Waits until no resize is in progress and no server holds keys that it does not own.
 #[track_caller]
 fn is_over(router: &Process) {
-    eventually(PATIENCE, "the change is over", || {
+    eventually(TIMEOUT, "the change is over", || {
         let change = told(router, "/change");
         match change["phase"] == "steady" && change["unclean"] == 0 {
             true => Ok(()),
@@ -85,7 +85,7 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
         fill(&mut client, "key-");
         for host in ["localhost", "127.0.0.1"] {
             fs::write(folder.path().join("router.json"), config(host)).expect("written");
-            eventually(PATIENCE, "the other names are in use", || {
+            eventually(TIMEOUT, "the other names are in use", || {
                 match told(&router, "/topology")
                     .to_string()
                     .contains(&format!("\"{host}:"))
@@ -112,7 +112,7 @@ fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster
             let state = state.to_str().expect("a plain path");
             let args = ["--coordinator", "own", "--state", state, "--server-timeout", "8s"];
             let router = Process::start_router(folder.path(), &config.to_string(), &args);
-            eventually(PATIENCE, "the router serves", || {
+            eventually(TIMEOUT, "the router serves", || {
                 let reply = Client::connect(router.addr()).ask("incr absent 1");
                 (reply == "NOT_FOUND").then_some(()).ok_or(reply)
             });
@@ -121,11 +121,11 @@ fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster
         let mut router = start(named(&servers, &[0, 1]));
         fill(&mut Client::connect(router.addr()), "key-");
         router.signal(Signal::TERM);
-        assert!(router.wait(PATIENCE).success());
+        assert!(router.wait(TIMEOUT).success());
 
         let router = start(Vec::new());
         change(&router, &named(&servers, &[1, 2]));
-        eventually(PATIENCE, "the new server is in use", || {
+        eventually(TIMEOUT, "the new server is in use", || {
             let listed = told(&router, "/topology").to_string();
             listed.contains("\"n2").then_some(()).ok_or(listed)
         });
@@ -138,7 +138,7 @@ fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster
         if copies == 2 {
             servers[2].kill();
             servers[2] = Process::restart_node(servers[2].addr());
-            eventually(PATIENCE, "the restarted server is refilled", || {
+            eventually(TIMEOUT, "the restarted server is refilled", || {
                 let items = count(&mut Client::connect(servers[2].addr()), "key-");
                 (items == KEYS).then_some(()).ok_or(format!("{items} items"))
             });
@@ -181,7 +181,7 @@ fn a_signal_ends_a_router_while_changes_wait_for_each_other() {
             scrape::ask(router.admin(), "POST", "/topology", "", &body).expect("it is asked")
         };
         let running = ask(&[0, 1]);
-        eventually(PATIENCE, "a change copies items", || {
+        eventually(TIMEOUT, "a change copies items", || {
             let change = told(&router, "/change");
             match change["phase"] == "pull" {
                 true => Ok(()),
@@ -210,7 +210,7 @@ fn share_servers(more: &[&str]) {
     let router = Process::start(Program::Router, &args);
     let mut client = Client::connect(router.addr());
     fill(&mut client, "key-");
-    eventually(PATIENCE, "a cluster has looked at its servers", || {
+    eventually(TIMEOUT, "a cluster has looked at its servers", || {
         let cluster = &told(&router, "/change")["cluster"];
         let unclean = cluster["rings"]["main"]["unclean"].as_array();
         match cluster.is_null() || unclean.is_some_and(Vec::is_empty) {
@@ -226,7 +226,7 @@ fn share_servers(more: &[&str]) {
         fill(client, &format!("other-{index}-"));
     }
     change(&router, &named(&servers, &[0, 1, 2, 3]));
-    eventually(PATIENCE, "the router says so", || {
+    eventually(TIMEOUT, "the router says so", || {
         let change = told(&router, "/change");
         let notes = change["notes"].as_array().map_or(0, Vec::len);
         match change["phase"] == "steady" && notes == 3 {
@@ -310,7 +310,7 @@ fn the_version_of_the_server_list_never_goes_back() {
     }
     for picked in [&[0, 1][..], &[0, 1, 2]] {
         router.signal(Signal::TERM);
-        router.wait(PATIENCE);
+        router.wait(TIMEOUT);
         router = start(picked);
         let next = cluster(&router);
         assert_eq!(next.0 > last.0, next.1 != last.1, "{next:?} after {last:?}");
@@ -348,7 +348,7 @@ fn routers_of_a_cluster_give_the_server_list_the_same_version() {
     let second = Process::start(Program::Router, &args);
     let agree = |last: u64| {
         let mut agreed = None;
-        eventually(PATIENCE, "both give the list the same version", || {
+        eventually(TIMEOUT, "both give the list the same version", || {
             let (one, other) = (cluster(&first), cluster(&second));
             agreed = Some(one.clone()).filter(|_| one == other && one.0 > last);
             agreed.as_ref().map(drop).ok_or(format!("{one:?}, {other:?}"))
@@ -515,7 +515,7 @@ fn the_admin_api_keeps_the_fields_and_paths_of_an_earlier_release() {
         assert!(metrics.contains(sample), "no {sample}");
     }
     assert_eq!(post("/leave", "").0, 202);
-    assert!(router.wait(PATIENCE).success());
+    assert!(router.wait(TIMEOUT).success());
 }
 
 #[test]
@@ -585,14 +585,14 @@ fn routers_with_different_servers_say_so() {
         (metric > 0.5, lists)
     };
     for router in &routers {
-        eventually(PATIENCE, "the router has noticed", || match differing(router) {
+        eventually(TIMEOUT, "the router has noticed", || match differing(router) {
             (true, 1) if router.stderr().contains("another list of servers") => Ok(()),
             other => Err(format!("{other:?}")),
         });
     }
     change(&routers[0], &named(&servers, &[0, 1, 2]));
     for router in &routers {
-        eventually(PATIENCE, "they agree", || match differing(router) {
+        eventually(TIMEOUT, "they agree", || match differing(router) {
             (false, 0) => Ok(()),
             other => Err(format!("{other:?}")),
         });

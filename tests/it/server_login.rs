@@ -10,7 +10,7 @@ use tests::{
     scrape,
 };
 
-use crate::dns::{PATIENCE, has_servers};
+use crate::dns::{TIMEOUT, has_servers};
 use crate::production::status_says;
 use crate::rejoining_servers::{read, write};
 
@@ -40,7 +40,7 @@ fn items_move_between_servers_that_require_a_login() {
     let change = format!(r#"{{"servers": ["b={}"], "force": true}}"#, new.addr());
     scrape::post(router.admin(), "/topology", &change);
     has_servers(&router, vec!["b".to_owned()]);
-    eventually(PATIENCE, "the items are copied", || {
+    eventually(TIMEOUT, "the items are copied", || {
         let (_, change) = scrape::get(router.admin(), "/change");
         let phase = serde_json::from_str::<serde_json::Value>(&change).map(|change| change["phase"].clone());
         phase
@@ -60,13 +60,13 @@ fn a_refused_login_is_logged_and_a_corrected_file_is_used_without_a_restart() {
     let router = router(&server, &file(&folder, "login", "router:mistyped\n"));
     let mut client = Client::connect(router.addr());
     assert_ne!(client.try_set("key", 0, b"v").expect("a reply"), "STORED");
-    eventually(PATIENCE, "the log names the option", || {
+    eventually(TIMEOUT, "the log names the option", || {
         let log = router.stderr();
         assert!(!log.contains("mistyped"), "{log}");
         log.contains("check --server-login").then_some(()).ok_or(log)
     });
     files::replace(&folder.path().join("login"), "router:right\n");
-    eventually(PATIENCE, "a set is stored", || {
+    eventually(TIMEOUT, "a set is stored", || {
         match client.try_set("key", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
             other => Err(format!("{other:?}")),

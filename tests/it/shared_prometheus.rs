@@ -20,7 +20,7 @@ use tests::{
 };
 
 use crate::dashboard_figures::totals;
-use crate::dashboards::{PATIENCE, dashboards, list, questions};
+use crate::dashboards::{TIMEOUT, dashboards, list, questions};
 
 const KEYS: usize = 40;
 
@@ -101,7 +101,7 @@ impl View<'_> {
     fn shows(&self, dashboard: &str, title: &str, nth: usize, wanted: impl Fn() -> f64) {
         let query = self.query(dashboard, title, nth);
         eventually(
-            PATIENCE,
+            TIMEOUT,
             &format!("{title} in {dashboard}.json for {}", self.cluster),
             || {
                 let (lines, wanted) = (self.lines(&query), wanted());
@@ -136,7 +136,7 @@ impl View<'_> {
         for up_and_young in 0..2 {
             self.shows("cluster", "Servers", up_and_young, || servers.len() as f64);
         }
-        let starts = eventually(PATIENCE, "each start has one mark", || {
+        let starts = eventually(TIMEOUT, "each start has one mark", || {
             let starts = self.lines(&self.query("cluster", "Server was restarted", 0));
             (starts.len() == servers.len())
                 .then(|| starts.clone())
@@ -260,7 +260,7 @@ fn each_part_of_a_dashboard_shows_the_chosen_cluster_or_says_why_it_is_empty() {
             "({}) and on (alertname) ALERTS{{alertname=~\"Watchdog|KubeJobFailed|SpoolFailed\"}}",
             all.query(dashboard, title, 0)
         );
-        eventually(PATIENCE, "only the cluster's own alert shows", || {
+        eventually(TIMEOUT, "only the cluster's own alert shows", || {
             let shown = [&main, &stock, &all].map(|view| view.lines(&query).len());
             (shown == [0, 1, 1])
                 .then_some(())
@@ -269,11 +269,11 @@ fn each_part_of_a_dashboard_shows_the_chosen_cluster_or_says_why_it_is_empty() {
     }
 
     for view in [&main, &stock, &bare] {
-        eventually(PATIENCE, "each empty panel says why", || view.empty_panels(""));
+        eventually(TIMEOUT, "each empty panel says why", || view.empty_panels(""));
     }
     let of_nodes = ["Commands of cache-nodes by result", "CPU of cache-nodes"];
     for (view, router, wanted) in [(&main, &routers[0], &[][..]), (&stock, &of_stock, &of_nodes)] {
-        eventually(PATIENCE, "only figures of cache-nodes are missing", || {
+        eventually(TIMEOUT, "only figures of cache-nodes are missing", || {
             store_and_read(router, "old:");
             let empty = view.empty_panels("cluster")?;
             (empty == wanted).then_some(()).ok_or(format!("{empty:?}"))
@@ -298,7 +298,7 @@ fn a_server_of_two_pools_is_reported_once_and_two_with_one_name_are_both_reporte
     });
     let folder = TempDir::new().expect("a scratch folder");
     let router = Process::start_router(folder.path(), &config.to_string(), &["-t", "1"]);
-    eventually(PATIENCE, "each server has its own limit", || {
+    eventually(TIMEOUT, "each server has its own limit", || {
         let metrics = scrape::metrics(router.admin());
         let of = |name| {
             let own = metrics.iter().filter(|(series, _)| {

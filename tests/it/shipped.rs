@@ -21,7 +21,7 @@ use tests::{
     prometheus::ops,
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs a program with the `/etc` and `/var` of the current folder. The program may itself lie under `/var`.
 const ENTER: &str = r#"mkdir -p ".${0%/*}"; mount --bind "${0%/*}" ".${0%/*}"
@@ -184,7 +184,7 @@ impl Running<'_> {
     fn answers(&mut self, address: &str, request: &str, reply: &str) {
         let address: SocketAddr = address.parse().expect("an address");
         let what = format!("{address} answers {request:?} with IPv6 {:?}", self.host.ipv6);
-        eventually(PATIENCE, &what, || {
+        eventually(TIMEOUT, &what, || {
             let ended = self.child.try_wait().expect("a child");
             assert!(ended.is_none(), "{what}: the program ended: {}", self.log());
             let line = self.host.machine.on(|| {
@@ -223,7 +223,7 @@ impl Running<'_> {
     }
 
     fn exit_code(&mut self) -> Option<i32> {
-        eventually(PATIENCE, "the program ends", || {
+        eventually(TIMEOUT, "the program ends", || {
             let ended = self.child.try_wait().expect("a child");
             ended.ok_or_else(|| self.log())
         })
@@ -278,7 +278,7 @@ fn each_program_starts_without_options() {
 fn loadtest_without_options_starts_its_cluster() {
     on_each_kernel(|[host]| {
         let mut loadtest = host.program(Program::Loadtest, "loadtest");
-        let socket = eventually(PATIENCE, "clients have connected", || {
+        let socket = eventually(TIMEOUT, "clients have connected", || {
             let sockets = host
                 .machine
                 .on(|| fs::read_to_string("/proc/thread-self/net/tcp"));
@@ -384,7 +384,7 @@ fn kubernetes_api(host: &Host) -> (Running<'_>, String) {
         "ports": [{"name": "memcached", "protocol": "TCP", "port": 11211}],
     }]});
     let api = host.spawn(Command::new("python3").args(["-c", KUBERNETES_API, &slices.to_string()]));
-    eventually(PATIENCE, "the API listens", || {
+    eventually(TIMEOUT, "the API listens", || {
         let connected = host.machine.on(|| std::net::TcpStream::connect("10.0.0.1:443"));
         connected.map_err(|error| format!("{error}: {}", api.log()))
     });

@@ -21,7 +21,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// This time is longer than a pending delete normally takes to reach a responsive server.
 const READABLE_WITHIN: Duration = Duration::from_secs(3);
 
@@ -110,7 +110,7 @@ fn check(pool: &str, program: Program) {
         let _ = clients[0].try_get(&format!("other{other}"));
     }
     let mut turn = 0;
-    eventually(PATIENCE, "it is stored over another connection", || {
+    eventually(TIMEOUT, "it is stored over another connection", || {
         turn += 1;
         match clients[turn % 12].try_set("k", 0, b"new") {
             Ok(reply) if reply == "STORED" => Ok(()),
@@ -132,7 +132,7 @@ fn check(pool: &str, program: Program) {
         }
     });
     sidecar.let_go();
-    eventually(PATIENCE, "the delete of what was late is replayed", || {
+    eventually(TIMEOUT, "the delete of what was late is replayed", || {
         let metrics = scrape::metrics(router.admin());
         // The key is in doubt until the server has closed the connection. Only then does its delete become pending.
         let names = ["router_invalidations_in_doubt", "router_invalidations_pending"];

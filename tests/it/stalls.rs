@@ -13,7 +13,7 @@ use tests::cluster::server_list;
 use tests::eventually;
 use tests::process::{DEFAULT_TIMEOUTS, Process, Program};
 
-use crate::operator_mistakes::{PATIENCE, nodes, router};
+use crate::operator_mistakes::{TIMEOUT, nodes, router};
 
 /// Runs a script of `tests/bench`, unless the command `probe` shows that its client is missing.
 fn loses_nothing(script: &str, args: &[&str], probe: &mut Command) {
@@ -66,7 +66,7 @@ fn without_replicas_a_request_waits_two_seconds_and_its_server_is_then_down() {
     let servers = nodes(1);
     let router = Process::start_router_with_defaults(&["--sharded", &server_list(&servers), "-t", "1"]);
     let mut client = Client::behind_router(router.addr());
-    eventually(PATIENCE, "the router serves", || {
+    eventually(TIMEOUT, "the router serves", || {
         match client.ask("ms session 1\r\nx") {
             reply if reply == "HD" => Ok(()),
             reply => Err(reply),
@@ -108,7 +108,7 @@ fn an_add_that_times_out_deletes_only_its_own_value_in_each_protocol() {
     let router = router(&[&DEFAULT_TIMEOUTS[..], &args].concat());
     let mut client = Client::behind_router(router.addr());
     for key in ["t", "m", "b"] {
-        eventually(PATIENCE, "the lock is stored", || {
+        eventually(TIMEOUT, "the lock is stored", || {
             match client.ask(&format!("ms {key} 6\r\nholder")) {
                 reply if reply == "HD" => Ok(()),
                 reply => Err(reply),
@@ -127,14 +127,14 @@ fn an_add_that_times_out_deletes_only_its_own_value_in_each_protocol() {
     }
     assert_ne!(binary.try_read_exact(24).expect("a reply")[7], 0);
     servers[0].signal(Signal::CONT);
-    eventually(PATIENCE, "the free lock can be taken", || {
+    eventually(TIMEOUT, "the free lock can be taken", || {
         match client.ask("add free 0 0 1\r\ny") {
             reply if reply == "STORED" => Ok(()),
             reply => Err(reply),
         }
     });
     for key in ["t", "m", "b"] {
-        let found = eventually(PATIENCE, "the lock is read again", || {
+        let found = eventually(TIMEOUT, "the lock is read again", || {
             client.get(key).ok_or(key.to_owned())
         });
         assert_eq!(found, b"holder");
@@ -151,7 +151,7 @@ fn a_router_that_resumes_to_a_long_listen_queue_forgets_all_abandoned_sets() {
         Client::connect(servers[0].addr()),
         Client::behind_router(router.addr()),
     );
-    eventually(PATIENCE, "the router serves", || {
+    eventually(TIMEOUT, "the router serves", || {
         match routed.ask("ms first 1\r\nx") {
             reply if reply == "HD" => Ok(()),
             reply => Err(reply),
@@ -166,7 +166,7 @@ fn a_router_that_resumes_to_a_long_listen_queue_forgets_all_abandoned_sets() {
         };
         write!(client, "set session:{number} 0 0 3\r\nold\r\n").expect("sent");
     }
-    eventually(PATIENCE, "the pause is long enough to count", || {
+    eventually(TIMEOUT, "the pause is long enough to count", || {
         (frozen_at.elapsed() > Duration::from_secs(1))
             .then_some(())
             .ok_or(String::new())
@@ -190,7 +190,7 @@ fn a_full_receive_buffer_of_a_stalled_server_frees_no_lock() {
         .concat(),
     );
     let mut client = Client::behind_router(router.addr());
-    eventually(PATIENCE, "the lock is stored", || {
+    eventually(TIMEOUT, "the lock is stored", || {
         match client.ask("ms lock 6\r\nholder") {
             reply if reply == "HD" => Ok(()),
             reply => Err(reply),
@@ -203,14 +203,14 @@ fn a_full_receive_buffer_of_a_stalled_server_frees_no_lock() {
         client.send(format!("set page:{page} 0 0 10000\r\n{}\r\n", "x".repeat(10_000)));
     }
     let mut reader = Client::behind_router(router.addr());
-    eventually(PATIENCE, "the stall outlasts TCP_USER_TIMEOUT", || {
+    eventually(TIMEOUT, "the stall outlasts TCP_USER_TIMEOUT", || {
         reader.get("other");
         (frozen_at.elapsed() > Duration::from_secs(6))
             .then_some(())
             .ok_or(String::new())
     });
     servers[0].signal(Signal::CONT);
-    let found = eventually(PATIENCE, "the lock is read again", || {
+    let found = eventually(TIMEOUT, "the lock is read again", || {
         reader.get("lock").ok_or(String::new())
     });
     assert_eq!(found, b"holder");

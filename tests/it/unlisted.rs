@@ -15,7 +15,7 @@ use tests::{
 
 use crate::operator::{hearth, is_well};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two rounds of reads, which keeps the load low.
 const PACE: Duration = Duration::from_millis(250);
 
@@ -56,7 +56,7 @@ fn replace(fleet: &Fleet, server: usize, used: &[String]) {
     let (code, said) = thread::scope(|scope| {
         let replacing = scope.spawn(|| hearth(first, &format!("{command} --yes --within 5m")));
         let leads = |router: &Process| Fleet::change(router)["on_demand"].is_object();
-        let leader = eventually(PATIENCE, "the change waits for reads", || {
+        let leader = eventually(TIMEOUT, "the change waits for reads", || {
             let leader = fleet.running().position(leads);
             leader.ok_or_else(|| "no router says so".to_owned())
         });
@@ -136,7 +136,7 @@ fn the_cure_for_a_refill_without_a_key_list_is_not_to_wait() {
     fleet.kill_server(1);
     fleet.restart_server(1);
     for router in fleet.running() {
-        eventually(PATIENCE, "the cure names the server", || {
+        eventually(TIMEOUT, "the cure names the server", || {
             let (code, said) = hearth(router, "status");
             let is_right = code == 1 && said.contains("no key list of n0") && !said.contains("Wait");
             is_right.then_some(()).ok_or(said)

@@ -24,7 +24,7 @@ use tests::{
 };
 
 /// A long timeout, because the router limits the rate at which it copies items.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const WORKERS: usize = 3;
 const KEYS: usize = 1500;
 /// In any window of `WINDOW` consecutive requests, at most 0.5 % may be unexpected misses.
@@ -182,7 +182,7 @@ impl Clients {
     #[track_caller]
     fn go_on(&self, requests: u64) {
         let until = self.requests.load(SeqCst) + requests;
-        eventually(PATIENCE, "clients go on", || match self.requests.load(SeqCst) {
+        eventually(TIMEOUT, "clients go on", || match self.requests.load(SeqCst) {
             done if done >= until => Ok(()),
             done => Err(format!("{done} of {until} requests")),
         });
@@ -279,7 +279,7 @@ fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
     let mut client = Client::connect(router.addr());
     names.iter().for_each(|name| client.set(name, "v"));
     change(&router, &servers.iter().collect::<Vec<_>>());
-    eventually(PATIENCE, "keys move", || match told(&router) {
+    eventually(TIMEOUT, "keys move", || match told(&router) {
         told if told["phase"] == "pull" => Ok(()),
         told => Err(told.to_string()),
     });
@@ -403,7 +403,7 @@ fn idle_items_are_not_copied_to_a_full_server() {
         };
         stay.iter_mut().filter_map(idle).max().unwrap_or(0)
     };
-    eventually(PATIENCE, "the third server has the oldest items", || {
+    eventually(TIMEOUT, "the third server has the oldest items", || {
         let (evicted, unused) = (evict(), filled.elapsed().as_secs());
         if unused > evicted + 3 {
             Ok(())
@@ -412,7 +412,7 @@ fn idle_items_are_not_copied_to_a_full_server() {
         }
     });
     change(&router, &[&nodes[0], &nodes[1]]);
-    eventually(PATIENCE, "old items stay behind", || {
+    eventually(TIMEOUT, "old items stay behind", || {
         evict();
         let metrics = scrape::metrics(router.admin());
         let cold = scrape::sum(&metrics, "router_copies_total", &["outcome=\"cold\""]);

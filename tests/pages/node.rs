@@ -21,7 +21,7 @@ use tests::{
 use crate::browser;
 
 /// A long timeout, because the charts advance only every ten seconds.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn history(admin: SocketAddr, range: &str) -> Value {
     let (status, body) = scrape::get(admin, &format!("/history?range={range}"));
@@ -78,7 +78,7 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
         client.exchange(format!("set user:{key} 0 0 5\r\nvalue\r\n"), "STORED\r\n");
     }
     let readers = Readers::start(server);
-    eventually(PATIENCE, "the hit rate is on the chart", || {
+    eventually(TIMEOUT, "the hit rate is on the chart", || {
         let rates = hit_rates(admin);
         browser::shows_only_hits(&rates)
             .then_some(())
@@ -89,7 +89,7 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
         assert!(page.contains("Ready · Hearth cache-node on "), "{page}");
     }
     client.exchange("flush_all\r\n", "OK\r\n");
-    eventually(PATIENCE, "the fall is on the chart", || {
+    eventually(TIMEOUT, "the fall is on the chart", || {
         let rates = hit_rates(admin);
         rates.contains(&0.0).then_some(()).ok_or(format!("{rates:?}"))
     });
@@ -114,7 +114,7 @@ fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
         assert!(!page.contains("cache_node_"), "a raw name");
     }
     node.signal(rustix::process::Signal::TERM);
-    assert!(node.wait(PATIENCE).success());
+    assert!(node.wait(TIMEOUT).success());
     let node = Process::start(Program::CacheNode, &persist);
     let rates = hit_rates(node.admin());
     assert!(rates.contains(&1.0) && rates.contains(&0.0), "{rates:?}");

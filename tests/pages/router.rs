@@ -24,7 +24,7 @@ use crate::browser;
 
 /// A long timeout, because the charts advance every ten seconds and the router asks for forecasts every 30
 /// seconds.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS: usize = 60;
 
 /// A client that reads all keys in a loop, and refills every tenth key when it misses.
@@ -76,7 +76,7 @@ fn values(history: &Value, name: &str, field: &str) -> Vec<f64> {
 
 #[track_caller]
 fn wait_for_event(admin: SocketAddr, text: &str) {
-    eventually(PATIENCE, text, || {
+    eventually(TIMEOUT, text, || {
         let marks = history(admin)["marks"].to_string();
         marks.contains(text).then_some(()).ok_or(marks)
     });
@@ -100,7 +100,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     }
     let reader = Reader::start(router.addr());
     eventually(
-        PATIENCE,
+        TIMEOUT,
         "the hit rate and the servers' memory are on the chart",
         || {
             let history = history(admin);
@@ -111,7 +111,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
                 .ok_or(format!("{full} {memory:?}"))
         },
     );
-    eventually(PATIENCE, "both pages show the same memory", || {
+    eventually(TIMEOUT, "both pages show the same memory", || {
         let status = |admin| serde_json::from_str::<Value>(&scrape::get(admin, "/status").1).expect("JSON");
         let shown = status(admin)["pools"][0]["servers"][0]["memory_bytes"].clone();
         let own = status(servers[0].admin())["memory_bytes"].clone();
@@ -127,7 +127,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
             .then_some(())
             .ok_or(format!("{rates:?}"))
     };
-    eventually(PATIENCE, "the fall is on the chart", shows_fall);
+    eventually(TIMEOUT, "the fall is on the chart", shows_fall);
     let page = browser::open(admin);
     let replacement = Process::start(Program::CacheNode, &["-t", "1"]);
     let named = [
@@ -189,7 +189,7 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
     wait_for_event(admin, "n0 restarted empty");
     drop(reader);
     router.signal(Signal::TERM);
-    assert!(router.wait(PATIENCE).success());
+    assert!(router.wait(TIMEOUT).success());
     let router = Process::start(Program::Router, &args);
     let kept = history(router.admin());
     assert!(values(&kept, "", "hit_rate").contains(&1.0), "{kept}");
@@ -213,7 +213,7 @@ fn the_page_of_a_cluster_fits_a_phone() {
     let mut client = Client::connect(router.addr());
     let keys = (0..100).map(|number| format!(" a-rather-long-prefix-of-keys:{number}"));
     let line = format!("get{}\r\n", String::from_iter(keys));
-    eventually(PATIENCE, "the table of prefixes has a row", || {
+    eventually(TIMEOUT, "the table of prefixes has a row", || {
         (0..10).for_each(|_| client.exchange(&line, "END\r\n"));
         let (_, cluster) = scrape::get(router.admin(), "/cluster");
         cluster
@@ -235,7 +235,7 @@ fn the_tables_of_keys_do_not_contradict_their_headings() {
     let mut client = Client::connect(router.addr());
     client.set("popular", "x");
     let mut is_listed = false;
-    eventually(PATIENCE, "a large key is listed, and a miss has a reason", || {
+    eventually(TIMEOUT, "a large key is listed, and a miss has a reason", || {
         if !is_listed {
             client.set("rare-but-large", "x".repeat(20_000));
         }
@@ -275,7 +275,7 @@ fn the_page_shows_what_more_or_less_memory_would_change_for_a_pool() {
             format!("get{}\r\n", keys.collect::<String>())
         })
         .collect();
-    eventually(PATIENCE, "an estimate", || {
+    eventually(TIMEOUT, "an estimate", || {
         for client in &mut clients {
             client.set("stored", "value");
             lines.iter().for_each(|line| client.exchange(line, "END\r\n"));
@@ -330,7 +330,7 @@ fn a_prefix_with_few_requests_has_a_hit_rate_with_its_margin() {
         &["-t", "1", "--sharded", &server.addr().to_string()],
     );
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, "the router has run for two seconds", || {
+    eventually(TIMEOUT, "the router has run for two seconds", || {
         (client.stat("uptime") >= 2)
             .then_some(())
             .ok_or("it has not".to_owned())

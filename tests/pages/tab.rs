@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::{eventually, process::on_path};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) struct Tab {
     browser: Child,
@@ -102,7 +102,7 @@ impl Tab {
     /// Waits until a JavaScript expression is true in the page.
     #[track_caller]
     pub(crate) fn until(&mut self, condition: &str) {
-        eventually(PATIENCE, condition, || match self.value(condition) == true {
+        eventually(TIMEOUT, condition, || match self.value(condition) == true {
             true => Ok(()),
             false => Err(self.value("document.body?.innerText").to_string()),
         });

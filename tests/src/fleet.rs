@@ -38,7 +38,7 @@ pub enum Agreement {
 
 /// How long to wait for a reply on a new connection before assuming that the server is at its connection
 /// limit.
-const FULL_PATIENCE: Duration = Duration::from_millis(300);
+const FULL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The configuration of a test fleet.
 #[derive(Clone, Debug)]
@@ -280,7 +280,7 @@ impl Fleet {
         };
         let mut taken = Vec::new();
         while taken.len() < MORE_THAN_ANY
-            && let Ok(mut client) = Client::try_connect(addr, FULL_PATIENCE)
+            && let Ok(mut client) = Client::try_connect(addr, FULL_TIMEOUT)
             && has_room(&mut client)
         {
             taken.push(client);

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::config_maps::ConfigMaps;
 
 /// A watch ends when nothing has changed for this long.
-const WATCH_PATIENCE: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pod as the fake API reports it.
 #[derive(Clone, Debug)]
@@ -170,7 +170,7 @@ fn send_events(
                 .event(name, since)
                 .filter(|_| number > state.watches.1)
         };
-        let waited = changed.wait_timeout_while(lock(), WATCH_PATIENCE, |state| next(state).is_none());
+        let waited = changed.wait_timeout_while(lock(), WATCH_TIMEOUT, |state| next(state).is_none());
         let Some((version, event)) = next(&waited.expect("no holder panics").0) else {
             return;
         };
@@ -232,7 +232,7 @@ fn serve(mut client: TcpStream, shared: &(Mutex<State>, Condvar)) {
         let _ = client.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         return;
     } else if parameter("watch").is_some() {
-        let waited = changed.wait_timeout_while(state, WATCH_PATIENCE, |state| state.version <= since);
+        let waited = changed.wait_timeout_while(state, WATCH_TIMEOUT, |state| state.version <= since);
         state = waited.expect("no holder panics").0;
         let event = |slice| json!({"type": "MODIFIED", "object": slice}).to_string() + "\n";
         state.slices(service).into_iter().map(event).collect()

@@ -168,14 +168,14 @@ fn join_cluster(node: &Node) {
 
 /// Notifies routers that the node is leaving, and serves until they have copied its items and disconnected.
 async fn leave(node: &Node, membership: &Membership) {
-    let patience = node
+    let time_limit = node
         .config
         .gossip
         .as_ref()
         .map_or(Duration::ZERO, |gossip| gossip.leave_timeout);
     let members = membership.members();
     let mut routers = members.iter().filter(|member| member.server.is_none());
-    if patience.is_zero() || routers.all(|router| router.standing == Standing::Gone) {
+    if time_limit.is_zero() || routers.all(|router| router.standing == Standing::Gone) {
         return;
     }
     membership.leave().await;
@@ -186,7 +186,7 @@ async fn leave(node: &Node, membership: &Membership) {
             sleep(LEAVE_TICK).await;
         }
     };
-    if timeout(patience, unused).await.is_err() {
+    if timeout(time_limit, unused).await.is_err() {
         warn!("--leave-timeout is over, but clients are still connected: stopping now");
     }
 }
@@ -357,9 +357,9 @@ async fn drain(node: &Node, started: Started, hurry: impl Future<Output = ()>) {
         return;
     }
     tokio::pin!(done);
-    let patience = node.config.drain_timeout;
+    let time_limit = node.config.drain_timeout;
     let finished = tokio::select! {
-        finished = timeout(patience, &mut done) => finished.is_ok(),
+        finished = timeout(time_limit, &mut done) => finished.is_ok(),
         () = hurry => false,
         // Reads from flash still need their deadlines.
         () = keep_time(node) => false,

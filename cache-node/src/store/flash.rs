@@ -159,7 +159,7 @@ impl Store {
     /// be in use.
     ///
     /// Copying ends after the time `patience`, or when more items would overwrite the first ones.
-    pub(crate) fn write_to_flash(&self, now: Seconds, patience: Duration) -> Copied {
+    pub(crate) fn write_to_flash(&self, now: Seconds, timeout: Duration) -> Copied {
         let (watch, mut copied) = (Stopwatch::start(), Copied::default());
         let Some(tier) = &self.tier else { return copied };
         let (flash, memory) = (tier.drives.figures(), self.counters());
@@ -181,14 +181,14 @@ impl Store {
                     if !(renews && worth == Worth::High) && drive.find(key).is_some() {
                         copied.items += 1;
                     } else if bytes <= room_bytes {
-                        copied.is_late = drive.is_still_behind(patience.saturating_sub(watch.elapsed()));
+                        copied.is_late = drive.is_still_behind(timeout.saturating_sub(watch.elapsed()));
                         if !copied.is_late && tier.write(key, &item) {
                             room_bytes -= bytes;
                             copied.items += 1;
                         }
                     }
                 });
-                copied.is_late |= watch.elapsed() >= patience;
+                copied.is_late |= watch.elapsed() >= timeout;
             }
         }
         copied

@@ -349,12 +349,12 @@ fn expel(round: &mut Round<'_>, is_leader: bool) {
         }
         // A router whose partition policy is `miss` stopped serving before its session ended, so there is no
         // need to wait for it.
-        let patience = if goes_on && !is_given_up {
+        let timeout = if goes_on && !is_given_up {
             round.settings.lost_router_after
         } else {
             Duration::ZERO
         };
-        if round.has_lasted(format!("lost/{id}/{}", router.revision), patience) {
+        if round.has_lasted(format!("lost/{id}/{}", router.revision), timeout) {
             match distrust(round).filter(|_| goes_on) {
                 Some(swap) => round.act(Action::Write(swap)),
                 None => round.delete(("router", id), router.revision),

@@ -23,7 +23,7 @@ use super::store::StoreError;
 
 /// Timeout for connecting to the coordination store, and for its reply.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A request with more patience than this is a watch.
+/// A request with more timeout than this is a watch.
 pub(crate) const PROMPT_MAX: Duration = Duration::from_secs(12);
 /// The most connections that stay open between requests.
 const IDLE_MAX: usize = 8;
@@ -112,9 +112,9 @@ impl Servers {
         let mut failures = Vec::new();
         for index in (0..self.addresses.len()).map(|offset| (first + offset) % self.addresses.len()) {
             let address = &self.addresses[index];
-            let patience = question.patience;
+            let time_limit = question.patience;
             let mut peer = None;
-            let exchange = timeout(patience, self.exchange(index, question, &mut peer));
+            let exchange = timeout(time_limit, self.exchange(index, question, &mut peer));
             match exchange
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

@@ -17,7 +17,7 @@ use super::records::View;
 use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
 
 /// A generous timeout for every step.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest lease that etcd grants.
 const TTL: Duration = Duration::from_secs(2);
 
@@ -56,7 +56,7 @@ async fn until(store: &impl Store, prefix: &str, is_so: impl Fn(&Snapshot) -> bo
             store.watch(prefix, found.revision).await.expect("it answers");
         }
     };
-    timeout(PATIENCE, wait).await.expect("it comes to be so")
+    timeout(TIMEOUT, wait).await.expect("it comes to be so")
 }
 
 /// Checks the behaviour that every implementation of the coordination store must have. `other` leads to the same
@@ -90,12 +90,12 @@ async fn check(store: &impl Store, other: &impl Store) {
     assert!(found.revision >= found.records[1].revision);
 
     // A watch reports future changes, including deletes, and changes that have already happened.
-    let watch = timeout(PATIENCE, store.watch("/suite/", found.revision));
+    let watch = timeout(TIMEOUT, store.watch("/suite/", found.revision));
     let delete = store.swap(swap("/suite/a", second, None, None));
     let (watched, deleted) = tokio::join!(watch, delete);
     watched.expect("in time").unwrap();
     assert!(matches!(deleted, Ok(Swapped::Done(_))));
-    timeout(PATIENCE, store.watch("/suite/", first))
+    timeout(TIMEOUT, store.watch("/suite/", first))
         .await
         .expect("at once")
         .unwrap();
@@ -118,7 +118,7 @@ async fn check(store: &impl Store, other: &impl Store) {
     let is_quiet = async |since| timeout(TTL / 20, store.watch("/kept/", since)).await.is_err();
     assert!(is_quiet(found.revision).await);
     let last = write(other, "/kept/a", kept, "4").await;
-    let watched = timeout(PATIENCE, store.watch("/kept/", found.revision)).await;
+    let watched = timeout(TIMEOUT, store.watch("/kept/", found.revision)).await;
     watched.expect("in time").unwrap();
     assert!(is_quiet(last).await);
 
@@ -170,7 +170,7 @@ async fn a_routers_own_store_passes_and_outlives_it() {
 async fn the_own_store_reads_and_renews_while_a_change_waits_for_the_disk() {
     let (folder, disk) = (tempfile::tempdir().unwrap(), host::disk::Disk::start().unwrap());
     let own = Own::open(Some((&disk, folder.path())));
-    let session = own.open_session(PATIENCE).await.unwrap();
+    let session = own.open_session(TIMEOUT).await.unwrap();
     let (release, held) = std::sync::mpsc::channel::<()>();
     let swap = Swap {
         key: "/a".to_owned(),
@@ -252,7 +252,7 @@ async fn kubernetes_passes_and_its_revisions_grow_after_it_lost_everything() {
     let (store, other) = (in_kubernetes(&api), in_kubernetes(&api));
     check(&store, &other).await;
     let before = until(&other, "/suite/", |found| values(found) == [("/suite/b", "4")]).await;
-    let session = store.open_session(PATIENCE).await.unwrap();
+    let session = store.open_session(TIMEOUT).await.unwrap();
 
     api.lose_config_maps();
     until(&other, "/suite/", |found| found.records.is_empty()).await;
@@ -292,7 +292,7 @@ async fn routers_that_write_to_kubernetes_together_lose_no_update() {
 async fn kubernetes_gets_one_request_for_a_renewal_and_few_for_reads() {
     let api = ::tests::kubernetes::Api::start(&[]);
     let store = in_kubernetes(&api);
-    let session = store.open_session(PATIENCE).await.unwrap();
+    let session = store.open_session(TIMEOUT).await.unwrap();
     let (writes, lists) = api.requests();
     store.renew(session).await.unwrap();
     for _ in 0..1000 {
@@ -384,7 +384,7 @@ impl EtcdProcess {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, stopped).await.expect("all threads stand still");
+        timeout(TIMEOUT, stopped).await.expect("all threads stand still");
     }
 
     async fn is_ready(&self) {
@@ -394,7 +394,7 @@ impl EtcdProcess {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(PATIENCE, ready).await.expect("etcd answers");
+        timeout(TIMEOUT, ready).await.expect("etcd answers");
     }
 }
 
@@ -438,7 +438,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
     let found = etcd.read("/unsure").await.unwrap();
     assert_eq!(values(&found), [("/unsure", "1")], "{second:?}");
 
-    let session = etcd.open_session(PATIENCE).await.unwrap();
+    let session = etcd.open_session(TIMEOUT).await.unwrap();
     process.signal(Signal::KILL);
     let _ = process.process.wait();
     assert!(matches!(

@@ -18,7 +18,7 @@ const CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// The longest time to resolve a name, or to ask a server who it is.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new choice waits for a lookup before it uses the last addresses of the name.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a server says about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Answers {
     async fn collect(url: &DatabaseUrl, asker: &dyn Identify, first: Option<&Host>) -> Self {
         let (mut answers, mut hosts) = (Self::default(), Vec::new());
         for host in &url.hosts {
-            match addresses(host, first.is_none().then_some(LOOKUP_PATIENCE)).await {
+            match addresses(host, first.is_none().then_some(LOOKUP_TIMEOUT)).await {
                 Ok(found) => hosts.extend(found),
                 Err(error) => answers.fail(error),
             }
@@ -144,7 +144,7 @@ async fn addresses(host: &Host, last_after: Option<Duration>) -> io::Result<Vec<
     }
     let lookup = async {
         match last_after {
-            Some(patience) => host_name::addresses(&host.name, host.port, patience).await,
+            Some(time_limit) => host_name::addresses(&host.name, host.port, time_limit).await,
             None => host_name::current_addresses(&host.name, host.port).await,
         }
     };

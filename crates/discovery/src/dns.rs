@@ -28,7 +28,7 @@ const TRIES: usize = 2;
 /// An answer with so many records may be a part of a longer one. Consul sends three by default.
 const MAY_BE_CUT_RECORDS: usize = 3;
 /// The longest wait for the same answer over TCP, which a firewall may drop.
-const TCP_PATIENCE: Duration = Duration::from_secs(1);
+const TCP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an answer of the system counts. The system does not pass on the TTL.
 const SYSTEM_TTL: Duration = Duration::from_secs(10);
 /// The name server of a machine whose `/etc/resolv.conf` lists none, as in resolv.conf(5).
@@ -191,7 +191,7 @@ impl StubResolver {
         }
         let query = answer.query();
         let again = self.tcp.lookup(query.name().clone(), query.query_type());
-        match timeout(TCP_PATIENCE, again).await {
+        match timeout(TCP_TIMEOUT, again).await {
             Ok(Ok(again)) if again.answers().len() > answer.answers().len() => again,
             _ => answer,
         }

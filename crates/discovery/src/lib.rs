@@ -363,7 +363,7 @@ impl Resolver {
     }
 
     /// Waits until the unresolved `queries` have been looked up, for at most `patience`.
-    pub fn ask(&self, queries: &BTreeSet<Query>, patience: Duration) {
+    pub fn ask(&self, queries: &BTreeSet<Query>, timeout: Duration) {
         let table = self.table();
         let unknown: Vec<_> = queries
             .iter()
@@ -382,18 +382,18 @@ impl Resolver {
         let (asking, asked) = channel::channel();
         self.send(Command::Ask(unknown, asking));
         // The resolver thread never sends on this channel. It closes the channel when the lookups are done.
-        let _ = asked.recv_timeout(patience);
+        let _ = asked.recv_timeout(timeout);
     }
 
     /// Waits until the unresolved `queries` have been looked up, without blocking the caller's thread.
-    pub async fn resolve(&self, queries: BTreeSet<Query>, patience: Duration) {
+    pub async fn resolve(&self, queries: BTreeSet<Query>, timeout: Duration) {
         #[cfg(feature = "simulation")]
         if host::simulation::is_running() {
-            return self.ask(&queries, patience);
+            return self.ask(&queries, timeout);
         }
         let resolver = Self(Arc::clone(&self.0));
         // Ignore a panic of the lookup. It has been logged, and the names stay unresolved.
-        let _ = tokio::task::spawn_blocking(move || resolver.ask(&queries, patience)).await;
+        let _ = tokio::task::spawn_blocking(move || resolver.ask(&queries, timeout)).await;
     }
 
     fn send(&self, command: Command) {

@@ -347,11 +347,11 @@ impl Flash {
 
     /// Blocks for up to `patience` while the write buffer is full. Returns `true` if it still is.
     #[must_use]
-    pub fn is_still_behind(&self, patience: Duration) -> bool {
+    pub fn is_still_behind(&self, timeout: Duration) -> bool {
         let mut log = self.shared.log.lock();
         self.shared
             .written
-            .wait_while_for(&mut log, |log| log.is_behind(), patience);
+            .wait_while_for(&mut log, |log| log.is_behind(), timeout);
         log.is_behind()
     }
 

@@ -16,7 +16,7 @@ use crate::args::Target;
 use crate::text::{paragraph, printable_json};
 
 /// Longer than the router takes for its slowest answer, which may wait for DNS.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The router that a command asks if none is named.
 const USUAL_ROUTER: &str = "127.0.0.1:9311";
 /// The token that a command sends to a router on this machine if none is named. The manual puts it there.
@@ -106,7 +106,7 @@ impl Session {
     }
 
     fn request(&self, method: &str, path: &str, body: &str) -> Result<Value, Failure> {
-        let answer = request_within(PATIENCE, method, &self.address, path, body, self.token.as_ref());
+        let answer = request_within(TIMEOUT, method, &self.address, path, body, self.token.as_ref());
         let answer = answer.map_err(|error| self.explain(error))?;
         serde_json::from_str(&answer).map_err(|_no_json| self.no_router())
     }

@@ -46,7 +46,7 @@ pub(crate) struct World {
     /// The database's mean service time without load. Individual times are exponentially distributed.
     pub latency: Micros,
     /// The client's timeout for a database read. After a timeout the client stores nothing.
-    pub patience: Micros,
+    pub timeout: Micros,
     /// Share of the requests for keys that the database does not have.
     pub absent: f64,
     /// Share of the misses that are followed by a store.
@@ -92,7 +92,7 @@ impl Default for World {
             capacity: f64::INFINITY,
             capacity_from: 50 * SECOND,
             latency: 5000,
-            patience: SECOND,
+            timeout: SECOND,
             absent: 0.0,
             stores: 1.0,
             pages: 0.0,
@@ -365,9 +365,9 @@ impl Run {
         }
         let service = -self.random.share().max(1e-9).ln() * latency as f64;
         let done = micros(start + service);
-        let in_time = done <= now + self.world.patience;
+        let in_time = done <= now + self.world.timeout;
         self.at(
-            done.min(now + self.world.patience),
+            done.min(now + self.world.timeout),
             Event::Answer(router, key, connection, in_time),
         );
     }

@@ -19,7 +19,7 @@ use crate::clock;
 const NAMES_MAX: usize = 1024;
 const ADDRESSES_MAX: usize = 16;
 /// How long a new connection waits for a lookup if the name has addresses already.
-const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long an attempt to connect runs alone before the next address is tried too (RFC 8305, section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
 
@@ -105,7 +105,7 @@ pub async fn current_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAd
 }
 
 /// Like [`current_addresses`], but returns the last addresses if the lookup fails or has taken longer than `patience`.
-pub async fn addresses(host: &str, port: u16, patience: Duration) -> io::Result<Vec<SocketAddr>> {
+pub async fn addresses(host: &str, port: u16, time_limit: Duration) -> io::Result<Vec<SocketAddr>> {
     let asked_at = NAMES.lock().get(host).and_then(|name| name.borrow().asked_at);
     let waited = asked_at.map(clock::since).unwrap_or_default();
     let last = || {
@@ -113,7 +113,7 @@ pub async fn addresses(host: &str, port: u16, patience: Duration) -> io::Result<
         last.filter(|last| !last.is_empty())
     };
     let mut lookup = std::pin::pin!(current_addresses(host, port));
-    match timeout(patience.saturating_sub(waited), &mut lookup).await {
+    match timeout(time_limit.saturating_sub(waited), &mut lookup).await {
         Ok(found) => found.or_else(|error| last().ok_or(error)),
         Err(_slow) => match last() {
             Some(last) => Ok(last),
@@ -125,7 +125,7 @@ pub async fn addresses(host: &str, port: u16, patience: Duration) -> io::Result<
 /// Connects to the first address of `HOST:PORT` that accepts. The caller limits the time.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let (host, port) = split(address)?;
-    let addresses = addresses(host, port, LOOKUP_PATIENCE).await?;
+    let addresses = addresses(host, port, LOOKUP_TIMEOUT).await?;
     let (mut waiting, mut attempts) = (addresses.iter(), JoinSet::new());
     let mut failure = io::Error::from(io::ErrorKind::NotFound);
     loop {

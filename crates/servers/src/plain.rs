@@ -22,32 +22,32 @@ pub type Connection = client::Connection<Box<dyn Stream>>;
 
 /// Opens a separate connection, including the TLS handshake and the login, within the server's connect
 /// timeout. `patience` is its read timeout.
-pub async fn connection(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Connection> {
+pub async fn connection(destination: &Server, tls: &Tls, timeout: Duration) -> io::Result<Connection> {
     Ok(client::Connection::over(
-        stream(destination, tls, patience).await?,
-        patience,
+        stream(destination, tls, timeout).await?,
+        timeout,
     ))
 }
 
 /// Like [`connection`], for a caller that reads and writes by itself.
 #[doc(hidden)]
-pub async fn stream(destination: &Server, tls: &Tls, patience: Duration) -> io::Result<Box<dyn Stream>> {
-    let patience = destination.connect_timeout.min(patience);
+pub async fn stream(destination: &Server, tls: &Tls, time_limit: Duration) -> io::Result<Box<dyn Stream>> {
+    let time_limit = destination.connect_timeout.min(time_limit);
     let open = async {
         let mut stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
             #[cfg(feature = "simulation")]
             _ if host::simulation::is_running() => Box::new(simulated(destination).await?),
             (Address::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
-            (Address::Tcp(_), None) => Box::new(tcp_in_order(&destination.at, Some(patience)).await?),
+            (Address::Tcp(_), None) => Box::new(tcp_in_order(&destination.at, Some(time_limit)).await?),
             (Address::Tcp(_), Some(how)) => {
-                let stream = tcp_in_order(&destination.at, Some(patience)).await?;
+                let stream = tcp_in_order(&destination.at, Some(time_limit)).await?;
                 Box::new(tls.stream(how, destination.address.host(), stream).await?)
             }
         };
         tls.log_in(&mut stream, &destination.name).await?;
         Ok(stream)
     };
-    timeout(patience, open).await?
+    timeout(time_limit, open).await?
 }
 
 /// Connects to a server of the simulation.
@@ -77,9 +77,9 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 /// Connects to the first of `addresses` that accepts. They may be different caches, so all connections must prefer the
 /// same one. With `patience`, each address gets a share of that time, and the runtime needs a timer.
 #[doc(hidden)]
-pub async fn tcp_in_order(addresses: &[SocketAddr], patience: Option<Duration>) -> io::Result<TcpStream> {
+pub async fn tcp_in_order(addresses: &[SocketAddr], time_limit: Option<Duration>) -> io::Result<TcpStream> {
     let (others, last) = addresses.split_at(addresses.len().saturating_sub(1));
-    let share = patience.map(|patience| patience / u32::try_from(others.len() + 1).unwrap_or(u32::MAX));
+    let share = time_limit.map(|time_limit| time_limit / u32::try_from(others.len() + 1).unwrap_or(u32::MAX));
     for address in others.chunks(1) {
         let connected = match share {
             Some(share) => timeout(share, tcp(address)).await.ok().and_then(Result::ok),

@@ -4,7 +4,7 @@ use admin_api::change::Change;
 use client::ReplyKind;
 use protocol::{FlushAll, Request};
 
-use super::node::{PATIENCE, touch};
+use super::node::{TIMEOUT, touch};
 use super::proxy::{Passage, Proxy};
 use super::start::end;
 use super::{Body, Cluster, ClusterError, Node, Router, http};
@@ -182,13 +182,8 @@ impl Cluster {
         let acts = nodes.into_iter().map(|(number, argument)| {
             let (node, act) = (&self.nodes[number], &act);
             async move {
-                let done = async {
-                    act(
-                        &mut self.endpoint(node.address).connect(PATIENCE).await?,
-                        argument,
-                    )
-                    .await
-                };
+                let done =
+                    async { act(&mut self.endpoint(node.address).connect(TIMEOUT).await?, argument).await };
                 done.await.map_err(|source| ClusterError::Node {
                     node: node.name.clone(),
                     source,

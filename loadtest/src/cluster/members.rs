@@ -19,7 +19,7 @@ use crate::fleet::Fleet;
 use crate::scenario::{Nodes, RouterSpec};
 
 /// How long a member may take for a step, and how often it is asked.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
 /// What the members of a run have in common.
@@ -116,7 +116,7 @@ impl Members {
             let answer = self.ask(number, method, path).await;
             if answer.as_deref().map_or(Ok(false), &is_right)? {
                 return Ok(());
-            } else if began.elapsed() > PATIENCE {
+            } else if began.elapsed() > TIMEOUT {
                 let last = answer
                     .err()
                     .map_or_else(String::new, |error| format!(": {error}"));

@@ -26,7 +26,7 @@ use service::admin::{Token, TokenError};
 
 pub use self::change::Memory;
 use self::members::Members;
-pub(crate) use self::node::PATIENCE;
+pub(crate) use self::node::TIMEOUT;
 pub use self::node::connect;
 pub(crate) use self::options::{Behaviour, EARLY_JITTER};
 pub(crate) use self::pool::{Pool, changes_pool};

@@ -11,13 +11,13 @@ use protocol::{Exptime, Key, Request, Response, Touch};
 use super::Node;
 
 /// A node that does not reply within this time is treated as down.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of keys per pipelined batch of requests.
 const BATCH: usize = 200;
 
 /// Opens a direct connection to a node, for requests outside the generated load.
 pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
-    Connection::open(address, PATIENCE).await
+    Connection::open(address, TIMEOUT).await
 }
 
 impl Node {

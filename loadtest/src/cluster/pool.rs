@@ -15,7 +15,7 @@ use crate::scenario::{Action, ClusterSpec, Nodes, Scenario, name_of};
 use crate::{clock, program};
 
 /// How long a router may take to begin a change, and how often it is asked.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHANGE_POLL: Duration = Duration::from_millis(50);
 
 /// The pool that a scenario changes.
@@ -206,7 +206,7 @@ impl Cluster {
         self.ask(&self.routers[0], path, &body.to_string()).await?;
         let began = clock::now();
         while !is_done(&self.pool().await?) {
-            if began.elapsed() > CHANGE_PATIENCE {
+            if began.elapsed() > CHANGE_TIMEOUT {
                 return impossible(
                     "a router that makes the change within 30 s. The change still waits, and `hearth status` says why",
                 );

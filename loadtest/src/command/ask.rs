@@ -73,9 +73,9 @@ pub fn leave(args: &LeaveArgs) -> Exit {
 fn ask_to_leave(args: &LeaveArgs, body: &str, token: Option<&Token>) -> Result<String, client::RequestError> {
     let (began, router) = (clock::now(), args.router.as_str());
     let (mut answered, mut has_warned) = (began, false);
-    let patience = || args.within.saturating_sub(began.elapsed()).min(ATTEMPT_MAX);
+    let timeout = || args.within.saturating_sub(began.elapsed()).min(ATTEMPT_MAX);
     loop {
-        let error = match client::request_within(patience(), "POST", router, "/servers/leave", body, token) {
+        let error = match client::request_within(timeout(), "POST", router, "/servers/leave", body, token) {
             Err(
                 error @ (client::RequestError::Io { .. }
                 | client::RequestError::Status {
@@ -84,12 +84,12 @@ fn ask_to_leave(args: &LeaveArgs, body: &str, token: Option<&Token>) -> Result<S
             ) => error,
             outcome => return outcome,
         };
-        if client::request_within(patience(), "GET", router, "/healthz", "", None).is_ok() {
+        if client::request_within(timeout(), "GET", router, "/healthz", "", None).is_ok() {
             answered = clock::now();
-        } else if !std::mem::replace(&mut has_warned, true) && patience() > REST {
+        } else if !std::mem::replace(&mut has_warned, true) && timeout() > REST {
             eprintln!("{}: {error}; trying again", program::name());
         }
-        if patience() <= REST || answered.elapsed() >= SILENCE_MAX {
+        if timeout() <= REST || answered.elapsed() >= SILENCE_MAX {
             return Err(error);
         }
         #[expect(

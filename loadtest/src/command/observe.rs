@@ -20,7 +20,7 @@ use crate::record::about::{About, Server};
 use crate::record::copies::{Copies, Layout};
 use crate::record::{Names, Recording, leave_out_copies, prefix_of};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
 const LINE_LEN_MAX: u64 = 4096;
 /// The progress bar is updated each time this many more requests have been recorded.
@@ -121,7 +121,7 @@ impl Stats {
 impl Observed {
     async fn stats(&self) -> Result<Stats, String> {
         let name = &self.name;
-        let connection = self.endpoint.connect(PATIENCE).await;
+        let connection = self.endpoint.connect(TIMEOUT).await;
         let mut connection = connection.map_err(|error| format!("{name}: {error}"))?;
         let mut stats = Stats(connection.stats().await.map_err(|error| match error.to_string() {
             why if why.contains("unauthenticated") => format!("{name} requires authentication. Add --login FILE"),
@@ -170,7 +170,7 @@ impl Observed {
                 answer.trim_end().escape_debug()
             )))
         };
-        match tokio::time::timeout(PATIENCE, begin).await {
+        match tokio::time::timeout(TIMEOUT, begin).await {
             Ok(watched) => watched.map_err(|error| format!("{}: {error}", self.name)),
             Err(_) => Err(format!("{}: no answer to `watch`", self.name)),
         }
@@ -179,7 +179,7 @@ impl Observed {
     /// Lists the server's keys and sums the sizes of their items per key prefix.
     pub(super) async fn contents(&self) -> Result<Contents, String> {
         let listed = async {
-            let mut list = KeyList::begin(self.endpoint.connect(PATIENCE).await?).await?;
+            let mut list = KeyList::begin(self.endpoint.connect(TIMEOUT).await?).await?;
             let mut contents = Contents::default();
             for _ in 0..LISTED_MAX {
                 let Some(line) = list.next().await? else {
@@ -190,7 +190,7 @@ impl Observed {
             }
             Ok::<_, servers::key_list::InspectError>(contents)
         };
-        match tokio::time::timeout(4 * PATIENCE, listed).await {
+        match tokio::time::timeout(4 * TIMEOUT, listed).await {
             Ok(listed) => listed.map_err(|error| format!("{} does not list its keys: {error}", self.name)),
             Err(_) => Err(format!("{} does not list its keys in time", self.name)),
         }

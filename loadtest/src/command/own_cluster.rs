@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::scenario::{ClusterSpec, Nodes, RouterSpec, Scenario};
 
 /// How long a running router may take to answer before the run.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most other addresses of a router's process that are tried.
 const ADDRESSES_MAX: usize = 8;
 
@@ -117,7 +117,7 @@ fn on_host_of(admin: SocketAddr, listeners: &str) -> Vec<SocketAddr> {
 async fn greet(address: SocketAddr, written: &str, access: &Access) -> io::Result<()> {
     access
         .to(address, written)
-        .connect(PATIENCE)
+        .connect(TIMEOUT)
         .await?
         .version()
         .await
@@ -126,7 +126,7 @@ async fn greet(address: SocketAddr, written: &str, access: &Access) -> io::Resul
 
 /// A process may hold servers too, as the playground does.
 async fn is_router(address: SocketAddr, written: &str, access: &Access) -> bool {
-    let stats = async { access.to(address, written).connect(PATIENCE).await?.stats().await };
+    let stats = async { access.to(address, written).connect(TIMEOUT).await?.stats().await };
     stats.await.is_ok_and(|stats| stats.contains_key("num_servers"))
 }
 

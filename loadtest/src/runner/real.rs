@@ -28,7 +28,7 @@ use crate::scenario::{Action, Mode, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the shell command of an `exec` event. After it, the command is killed and the event fails.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of trailing characters of a command's output that are logged.
@@ -137,7 +137,7 @@ impl<'a> Real<'a> {
     }
 
     async fn open(&self, lines: Range<usize>) -> Result<(), RunError> {
-        self.driver.connected(lines.clone(), CONNECT_PATIENCE).await?;
+        self.driver.connected(lines.clone(), CONNECT_TIMEOUT).await?;
         self.driver.with(|core, _| core.map_mut().lines.push(lines));
         Ok(())
     }
@@ -150,7 +150,7 @@ impl<'a> Real<'a> {
         // All machines get the same share, however many run.
         let share = self.connections.div_ceil(self.machines_at_first).max(1);
         let lines = self.driver.add_endpoint(&self.cluster.endpoint(address), share);
-        self.driver.connected(lines.clone(), CONNECT_PATIENCE).await?;
+        self.driver.connected(lines.clone(), CONNECT_TIMEOUT).await?;
         self.machines.insert(number, lines);
         self.spread_clients();
         Ok(())
@@ -226,14 +226,14 @@ impl World for Real<'_> {
     }
 
     async fn wait(&mut self, until: Nanos) {
-        let patience = Duration::from_nanos(until.saturating_sub(self.now())).min(TICK);
+        let timeout = Duration::from_nanos(until.saturating_sub(self.now())).min(TICK);
         let (mut interrupt, began) = (self.stage.interrupt.clone(), clock::now());
         tokio::select! {
             () = self.driver.attention() => {}
-            () = tokio::time::sleep(patience) => {}
+            () = tokio::time::sleep(timeout) => {}
             _ = interrupt.wait_for(|interrupted| *interrupted) => {}
         }
-        self.has_stalled |= began.elapsed() > patience + self.stall_max;
+        self.has_stalled |= began.elapsed() > timeout + self.stall_max;
     }
 
     async fn pause(&mut self, until: Nanos) {

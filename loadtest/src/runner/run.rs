@@ -427,8 +427,8 @@ impl<'a, W: World> Run<'a, W> {
     /// Stops the load, and waits for the requests in flight.
     pub(super) async fn drain(&mut self) {
         self.world.with(|core, _| core.stop());
-        let patience = self.scenario.load.timeout.0 + self.scenario.backend.timeout.0 + DRAIN_GRACE;
-        let deadline = self.world.now() + nanos(patience);
+        let timeout = self.scenario.load.timeout.0 + self.scenario.backend.timeout.0 + DRAIN_GRACE;
+        let deadline = self.world.now() + nanos(timeout);
         while self.world.core().in_flight() > 0 && self.world.now() < deadline {
             self.world.wait(deadline).await;
         }

@@ -80,7 +80,7 @@ async fn stats(
 ) -> Option<HashMap<String, String>> {
     let mut client = match clients.remove(&endpoint.address) {
         Some(client) => client,
-        None => endpoint.connect(cluster::PATIENCE).await.ok()?,
+        None => endpoint.connect(cluster::TIMEOUT).await.ok()?,
     };
     let stats = client.stats().await.ok()?;
     clients.insert(endpoint.address, client);

@@ -27,7 +27,7 @@ use crate::shared::{Progress, Shared};
 
 /// How long an admin request to change servers blocks. If the change is still queued behind another one by
 /// then, the reply is 202 and the change is applied later.
-pub(super) const CHANGE_PATIENCE: Duration = Duration::from_secs(8);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl From<ChangeError> for Refusal {
     fn from(error: ChangeError) -> Self {
@@ -459,7 +459,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         how: change.how,
         is_members: false,
     });
-    if !tokio::time::timeout(CHANGE_PATIENCE, applied)
+    if !tokio::time::timeout(CHANGE_TIMEOUT, applied)
         .await
         .unwrap_or(Ok(false))?
     {

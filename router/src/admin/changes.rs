@@ -26,7 +26,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// Maximum number of problems that a request collects for its reply.
 const PROBLEMS_MAX: usize = 100;
 /// How long a request waits for its deletes before the sender gets 503 and must retry.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reports the change counters and how far the database log has been applied.
 pub(super) async fn status(State(admin): State<Admin>) -> Response {
@@ -184,6 +184,6 @@ fn later(why: &str) -> Refusal {
 }
 
 async fn in_time<T>(work: impl Future<Output = T>) -> Result<T, Refusal> {
-    let done = tokio::time::timeout(PATIENCE, work).await;
+    let done = tokio::time::timeout(TIMEOUT, work).await;
     done.map_err(|_elapsed| later("a server has not deleted its keys yet: send the changes again"))
 }

@@ -24,13 +24,13 @@ use crate::shared::Shared;
 const KEY_MAX_BYTES: usize = 250;
 /// How many keys of each server a dry run examines, and how long it may take for that.
 const EXAMINED_MAX: u64 = 20_000;
-const EXAMINE_PATIENCE: Duration = Duration::from_secs(3);
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the reply waits for the servers to take the delete. A `cache-node` needs a few round trips, and new values
 /// with the prefix work from then on.
-const APPLIED_PATIENCE: Duration = Duration::from_millis(150);
+const APPLIED_TIMEOUT: Duration = Duration::from_millis(150);
 const APPLIED_TICK: Duration = Duration::from_millis(2);
 /// How long the router waits to learn whether a server is a proxy. It asks only servers that it has never met.
-const PROXY_PATIENCE: Duration = Duration::from_millis(250);
+const PROXY_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Deserialize)]
 #[serde(
@@ -63,7 +63,7 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
     } else {
         warn!(prefix = ?prefix, "an operator deletes all keys with a prefix");
         delete(shared, &patterns).await?;
-        let _still_pending = timeout(APPLIED_PATIENCE, applied(shared)).await;
+        let _still_pending = timeout(APPLIED_TIMEOUT, applied(shared)).await;
     }
     deletion.proxies = proxies(shared, &servers).await;
     let regions = shared.config.load().regions.clone();
@@ -134,7 +134,7 @@ pub(crate) async fn deletes_prefix(shared: &Shared, prefix: &str) -> bool {
 async fn proxies(shared: &Shared, servers: &[Arc<Server>]) -> Vec<String> {
     let asked = servers
         .iter()
-        .map(|server| timeout(PROXY_PATIENCE, shared.invalidations.is_proxy(server)));
+        .map(|server| timeout(PROXY_TIMEOUT, shared.invalidations.is_proxy(server)));
     let answers = servers.iter().zip(join_all(asked).await);
     let found = answers.filter(|(_, is_proxy)| matches!(is_proxy, Ok(Ok(true))));
     found.map(|(server, _)| server.name.clone()).collect()
@@ -156,7 +156,7 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
         }
         Ok(false)
     };
-    let outcome = timeout(EXAMINE_PATIENCE, examine).await.unwrap_or(Ok(false));
+    let outcome = timeout(EXAMINE_TIMEOUT, examine).await.unwrap_or(Ok(false));
     let lacks_lists = matches!(outcome, Err(InspectError::Refused(_)));
     let may_empty = shared.settings.own_keys.are_all();
     build!(Counted {

@@ -19,7 +19,7 @@ use super::{Admin, Answer, Refusal, answer, bad};
 use crate::database::deletes::{Said, encode, is_key, said};
 
 /// Longer than a write waits for a failed copy, and shorter than `hearth` waits for the answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn delete(State(admin): State<Admin>, body: Posted) -> Answer {
     let key = posted_key(&body)?;
@@ -35,7 +35,7 @@ pub(super) async fn delete(State(admin): State<Admin>, body: Posted) -> Answer {
     info!("an operator deletes a key");
     let outcome = match admin.why_unready() {
         Some(why) => Err(why.to_owned()),
-        None => (timeout(PATIENCE, carry_out(&admin, &key)).await)
+        None => (timeout(TIMEOUT, carry_out(&admin, &key)).await)
             .unwrap_or_else(|_elapsed| Err("a server has timed out".to_owned())),
     };
     outcome.map_err(|why| {

@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How many bytes of a value are shown.
 const SHOWN_BYTES: usize = 64;
 
@@ -85,7 +85,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
 async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option<Item>> {
     let too_long = || io::Error::other("the key is too long");
     let sample = OwnedRequest::sample(Op::Get, key);
-    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await?;
+    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await?;
     match text_key(key) {
         Some(keys) => connection.queue(&Request::Get(Get {
             with_cas: false,

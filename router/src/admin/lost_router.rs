@@ -16,7 +16,7 @@ use super::body::Posted;
 use super::{Admin, Answer, Refusal, answer, bad, change, peers};
 
 /// How long the request waits for the router's session to end, and then for its record to go.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Deserialize)]
@@ -96,7 +96,7 @@ fn expect_coordinator(admin: &Admin) -> Result<(), Refusal> {
 }
 
 async fn comes_true(condition: impl Fn() -> bool) -> bool {
-    let until = clock::now() + PATIENCE;
+    let until = clock::now() + TIMEOUT;
     while !condition() && clock::now() < until {
         sleep(POLL).await;
     }

@@ -367,7 +367,7 @@ async fn reload(State(admin): State<Admin>) -> Answer {
         .reread(ReloadMode::Always, ListsInForce::Replace)
         .await;
     // Answer even if the reload's change of servers still waits behind another one. It is applied later.
-    let _ = tokio::time::timeout(change::CHANGE_PATIENCE, admin.control.applied()).await;
+    let _ = tokio::time::timeout(change::CHANGE_TIMEOUT, admin.control.applied()).await;
     let document = config_json(&admin.shared);
     match document["last_error"].as_str() {
         Some(why) => Err(bad(why)),

@@ -15,7 +15,7 @@ use crate::shared::Shared;
 
 /// The most other routers that are asked for their figures.
 pub(crate) const ASKED_MAX: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Another router of the cluster.
 pub(crate) struct Other {
@@ -99,7 +99,7 @@ impl Other {
             (role.expect_member_at(&address.to_string()).await).map_err(Unanswered::Unproven)?;
         }
         let body = client::send(
-            PATIENCE,
+            TIMEOUT,
             "GET",
             &address.to_string(),
             path,

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::control::holds_claims;
 use crate::shared::Shared;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const ROUND_TRIPS: usize = 5;
 const ROUND_TRIPS_WITHIN: Duration = Duration::from_millis(200);
 
@@ -43,11 +43,11 @@ pub(super) struct Contents {
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
     let tls = &shared.settings.tls;
-    let mut connection = connection(server, tls, PATIENCE).await?;
+    let mut connection = connection(server, tls, TIMEOUT).await?;
     let stats = match stats_without_refused_flushes(&mut connection).await {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
         // Some proxies refuse `stats`. So does a server that refuses all commands, and a get shows which one it is.
-        Err(_) => timeout(PATIENCE, proxy::kind(server, tls))
+        Err(_) => timeout(TIMEOUT, proxy::kind(server, tls))
             .await?
             .map(|_| Default::default())?,
         Ok(stats) => stats,
@@ -113,7 +113,7 @@ fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> (String, Option<String
 
 /// The shortest of a few round trips. A single one may have waited for this router's processor.
 pub(super) async fn round_trip(shared: &Shared, server: &Server) -> Option<Duration> {
-    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await.ok()?;
+    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
     let (mut shortest, until) = (Duration::MAX, clock::now() + ROUND_TRIPS_WITHIN);
     for _ in 0..ROUND_TRIPS {
         let asked = clock::now();
@@ -128,7 +128,7 @@ pub(super) async fn round_trip(shared: &Shared, server: &Server) -> Option<Durat
 
 /// What a server lacks to give its items to other servers. `None` also if it does not answer.
 pub(super) async fn lacks_to_give(shared: &Shared, server: &Server) -> Option<Lack> {
-    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await.ok()?;
+    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
     if !connection
         .version()
         .await
@@ -137,19 +137,19 @@ pub(super) async fn lacks_to_give(shared: &Shared, server: &Server) -> Option<La
     {
         return Some(Lack::MetaCommands);
     }
-    let refuses = timeout(PATIENCE, refuses_key_lists(connection)).await;
+    let refuses = timeout(TIMEOUT, refuses_key_lists(connection)).await;
     refuses.unwrap_or(false).then_some(Lack::KeyList)
 }
 
 /// What a server lacks to take the items of other servers. `None` also if it does not answer.
 pub(super) async fn lacks_to_take(shared: &Shared, server: &Server) -> Option<Lack> {
-    let mut connection = connection(server, &shared.settings.tls, PATIENCE).await.ok()?;
+    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
     (!holds_claims(&mut connection, server).await.ok()?).then_some(Lack::Claims)
 }
 
 /// Whether a server forwards requests to others. False if it does not answer.
 pub(super) async fn is_proxy(shared: &Shared, server: &Server) -> bool {
-    let asked = timeout(PATIENCE, shared.invalidations.is_proxy(server)).await;
+    let asked = timeout(TIMEOUT, shared.invalidations.is_proxy(server)).await;
     matches!(asked, Ok(Ok(true)))
 }
 
@@ -158,7 +158,7 @@ pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
     let Address::Tcp(address) = &server.address else {
         return BTreeSet::new();
     };
-    let found = timeout(PATIENCE, look_up_in_thread(address.as_str())).await;
+    let found = timeout(TIMEOUT, look_up_in_thread(address.as_str())).await;
     match found {
         Ok(found) => found.into_iter().flatten().collect(),
         Err(_slow) => server.at.iter().copied().collect(),

@@ -39,8 +39,8 @@ const UPTIME_ERROR: Duration = Duration::from_secs(3);
 const ROUTERS_ITEMS_MAX: u64 = 5;
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
-    let patience = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
-    let probed = timeout(patience, count_items(shared, server)).await;
+    let time_limit = server.connect_timeout + server.server_timeout.max(PROBE_MIN);
+    let probed = timeout(time_limit, count_items(shared, server)).await;
     probed
         .map_err(io::Error::from)
         .flatten()
@@ -196,17 +196,17 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
         Some(Outcome::Failed(_)) => sleep(SILENT_TICK).await,
         _ => {}
     }
-    let patience = server.server_timeout.max(PROBE_MIN);
+    let time_limit = server.server_timeout.max(PROBE_MIN);
     let poll = async {
         if timeout(
-            server.connect_timeout + patience,
+            server.connect_timeout + time_limit,
             shared.invalidations.is_proxy(server),
         )
         .await??
         {
             return Ok(Outcome::Proxy);
         }
-        let mut connection = connection(server, &shared.settings.tls, patience).await?;
+        let mut connection = connection(server, &shared.settings.tls, time_limit).await?;
         if !holds_claims(&mut connection, server).await? {
             return Ok(Outcome::Refused(format!(
                 "{} cannot accept migrated items",

@@ -23,8 +23,8 @@ pub(super) type Stats = BTreeMap<String, String>;
 
 /// `None` if the server does not answer. The result is empty if it has no `stats`, as some proxies.
 pub(super) async fn stats_of(shared: &Shared, server: &Server) -> Option<Stats> {
-    let patience = server.server_timeout.max(PROBE_MIN);
-    let mut connection = connection(server, &shared.settings.tls, patience).await.ok()?;
+    let timeout = server.server_timeout.max(PROBE_MIN);
+    let mut connection = connection(server, &shared.settings.tls, timeout).await.ok()?;
     match connection.stats().await {
         Ok(stats) => Some(stats.into_iter().collect()),
         Err(error) => (error.kind() != io::ErrorKind::TimedOut).then(Stats::new),
@@ -40,10 +40,10 @@ fn is_cache(stats: &Stats) -> bool {
 async fn are_one(shared: &Shared, own: (&Server, &Stats), other: (&Server, &Stats)) -> bool {
     let run = |stats: &Stats| Run::of(|name| stats.get(name));
     let prove = async {
-        let (tls, patience) = (&shared.settings.tls, own.0.server_timeout.max(PROBE_MIN));
+        let (tls, timeout) = (&shared.settings.tls, own.0.server_timeout.max(PROBE_MIN));
         let (mut own, mut other) = (
-            connection(own.0, tls, patience).await?,
-            connection(other.0, tls, patience).await?,
+            connection(own.0, tls, timeout).await?,
+            connection(other.0, tls, timeout).await?,
         );
         let key = format!("{PROOF}{:016x}", host::random::u64());
         let store = format!("set {key} 0 10 0\r\n\r\n");

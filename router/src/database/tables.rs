@@ -27,7 +27,7 @@ const FILE: &str = "database-missed.json";
 pub(super) const ALL: &str = "*";
 /// How long to wait for servers to delete a table's keys after the pending deletes are saved. Routers without a
 /// coordinator can read those keys until they are deleted.
-const SERVER_PATIENCE: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether the router knows its servers again.
 const READY_TICK: Duration = Duration::from_millis(50);
 
@@ -169,7 +169,7 @@ impl Forgetting {
             }
         };
         match are_saved {
-            true => timeout(SERVER_PATIENCE, cleaned).await.unwrap_or_default(),
+            true => timeout(SERVER_TIMEOUT, cleaned).await.unwrap_or_default(),
             false => cleaned.await,
         }
     }

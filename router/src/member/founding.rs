@@ -13,14 +13,14 @@ use super::membership::Membership;
 use crate::role::Force;
 
 /// How long the other machines may take to start. A script runs `hearth init` right after it has started them.
-const START_PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the next attempt is random up to this, so that one of two rivals gets ahead.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 impl Membership {
     /// The caller must not drop the future.
     pub(crate) async fn found(&self, force: Force) -> Result<Founded, String> {
-        let (_exclusive, until) = (self.founding.lock().await, clock::now() + START_PATIENCE);
+        let (_exclusive, until) = (self.founding.lock().await, clock::now() + START_TIMEOUT);
         loop {
             // Of two members that try at once, at least one sees the other's announcement or cluster, because each
             // announces before it asks.

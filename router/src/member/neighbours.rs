@@ -23,7 +23,7 @@ use crate::role::{Http, Network, Seal, Unanswered};
 /// How long a connection or a lookup may take. It covers one lost SYN, which Linux repeats after 1 s.
 pub(super) const CONNECT_MAX: Duration = Duration::from_millis(1200);
 /// How long a lookup may take before the last addresses of its name count.
-const LOOKUP_PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most addresses that one survey asks.
 const ASKED_MAX: usize = 256;
 
@@ -65,7 +65,7 @@ impl Neighbours for System {
         let lookup = host_name::addresses(
             host.trim_matches(['[', ']']),
             port.parse().unwrap_or(0),
-            LOOKUP_PATIENCE,
+            LOOKUP_TIMEOUT,
         );
         timeout(CONNECT_MAX, lookup)
             .await

@@ -107,9 +107,9 @@ impl Network for Calls {
     }
 
     async fn holdings(&self, address: &str, successor: Option<Claim>) -> Result<Holdings, String> {
-        let patience = REPLY_TIMEOUT * if successor.is_some() { 4 } else { 1 };
+        let timeout = REPLY_TIMEOUT * if successor.is_some() { 4 } else { 1 };
         let ask = async move |host: Host| Ok(host.role().holdings(successor).await);
-        let answer = self.client_of(address, None).call_host(patience, ask).await;
+        let answer = self.client_of(address, None).call_host(timeout, ask).await;
         answer.map_err(|error| error.to_string())?
     }
 }
@@ -124,7 +124,7 @@ struct Client {
 impl Client {
     async fn call<T: Send + 'static>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl AsyncFnOnce(Arc<dyn Store>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let term = self.term.clone();
@@ -132,12 +132,12 @@ impl Client {
             Host::Store(store) => call(store).await,
             Host::Router(role) => call(role.served(term)).await,
         };
-        self.call_host(patience, at_store).await
+        self.call_host(timeout, at_store).await
     }
 
     async fn call_host<T: Send + 'static>(
         &self,
-        patience: Duration,
+        time_limit: Duration,
         call: impl AsyncFnOnce(Host) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (answer, mut answered) = oneshot::channel();
@@ -158,7 +158,7 @@ impl Client {
             self.idle.lock().push(stream);
             Ok::<_, std::io::Error>(())
         };
-        let exchanged = timeout(patience, exchange).await;
+        let exchanged = timeout(time_limit, exchange).await;
         if let Err(error) = exchanged.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             self.idle.lock().clear();
             return Err(StoreError::Unreachable(error.to_string()));
@@ -181,8 +181,8 @@ impl Store for Client {
     }
 
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
-        let (prefix, patience) = (prefix.to_owned(), WATCH_MAX + REPLY_TIMEOUT);
-        self.call(patience, async move |store| store.watch(&prefix, since).await)
+        let (prefix, timeout) = (prefix.to_owned(), WATCH_MAX + REPLY_TIMEOUT);
+        self.call(timeout, async move |store| store.watch(&prefix, since).await)
             .await
     }
 

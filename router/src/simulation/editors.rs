@@ -22,7 +22,7 @@ const AHEAD: usize = 4;
 /// The editors end after this time, because simulating traffic costs real time.
 const BUSY_FOR: Duration = Duration::from_secs(12);
 /// The least time that a client waits before it hangs up, and the time that its close may need beside the network's.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const CLOSE_TAKES: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,11 +106,11 @@ impl Editors {
             false => format!("delete {key}\r\n"),
         };
         let latency = Duration::from_millis(self.world.cluster.latency_max_ms);
-        let patience = match dice.one_in(4) {
+        let time_limit = match dice.one_in(4) {
             true => Duration::from_secs(60),
-            false => PATIENCE_MIN + latency + dice.millis_up_to(400),
+            false => TIMEOUT_MIN + latency + dice.millis_up_to(400),
         };
-        let outcome = match timeout(patience, client.lines(&request, |_| true)).await {
+        let outcome = match timeout(time_limit, client.lines(&request, |_| true)).await {
             Ok(Some(_)) => Outcome::Answered,
             Ok(None) => Outcome::Unknown,
             Err(_) => {

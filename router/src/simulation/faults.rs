@@ -487,8 +487,8 @@ impl Faults {
     }
 }
 
-async fn has_ended(machine: Machine, patience: Duration) -> bool {
-    let until = elapsed() + patience;
+async fn has_ended(machine: Machine, timeout: Duration) -> bool {
+    let until = elapsed() + timeout;
     while machine.is_alive() && elapsed() < until {
         sleep(TICK).await;
     }

@@ -20,7 +20,7 @@ use crate::route::config::definition::ServerList;
 
 /// How long the admin port waits for a change to finish. It then answers HTTP 202, and the change stays
 /// pending.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// An unanswered server list request is assumed to take effect before any request that is made at least this
 /// much later.
 const WAITS_IN_LINE: Duration = Duration::from_secs(2);
@@ -229,7 +229,7 @@ impl Operator {
         let answer = self.world.ask(router, async move |running| {
             running.control.change(change).await.is_ok()
         });
-        timeout(PATIENCE, answer).await.unwrap_or(Some(true)) == Some(true)
+        timeout(TIMEOUT, answer).await.unwrap_or(Some(true)) == Some(true)
     }
 
     pub(super) async fn abort(&self, router: usize) {
@@ -237,7 +237,7 @@ impl Operator {
             .world
             .ask(router, async |running| drop(running.control.abort().await));
         let no_list = async {
-            let _ = timeout(PATIENCE, abort).await;
+            let _ = timeout(TIMEOUT, abort).await;
             false
         };
         self.wish(&[], Duration::ZERO, no_list).await;
@@ -253,7 +253,7 @@ impl Operator {
             let promoted = role.promote(if is_forced { Force::Yes } else { Force::No });
             Some(promoted.await.ok()?.how)
         });
-        timeout(PATIENCE, promote).await.ok()??
+        timeout(TIMEOUT, promote).await.ok()??
     }
 
     pub(super) async fn edit(&self, edit: Edit, spread: Duration, dice: Dice) {
@@ -299,5 +299,5 @@ async fn copy_file(world: &World, router: usize, file: File) -> bool {
     let load = world.ask(router, async move |running| {
         running.control.load(json.into(), None).await.is_ok()
     });
-    timeout(PATIENCE, load).await == Ok(Some(true))
+    timeout(TIMEOUT, load).await == Ok(Some(true))
 }

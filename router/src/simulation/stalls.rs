@@ -67,7 +67,7 @@ struct User<'w> {
     key: String,
     router: usize,
     talk: Option<Talk>,
-    patience: Duration,
+    timeout: Duration,
     /// The last number that the user has sent or got, and the least one that the item may have.
     number: u64,
     least: u64,
@@ -85,7 +85,7 @@ impl User<'_> {
             };
             (talk.ask(&request, 1).await.0, talk)
         };
-        let (mut lines, talk) = timeout(self.patience, exchange).await.ok()?;
+        let (mut lines, talk) = timeout(self.timeout, exchange).await.ok()?;
         self.talk = Some(talk);
         Some(lines.swap_remove(lines.len() / 2)).filter(|line| !line.contains("ERROR"))
     }
@@ -164,19 +164,19 @@ pub(super) async fn happen(faults: &Faults, process: Process, lasts: Duration, m
             key: format!("{what:?}:{began_ms}:{number}"),
             router: dice.below(cluster.routers),
             talk: None,
-            patience: PATIENT,
+            timeout: PATIENT,
             number: FIRST_NUMBER,
             least: 0,
             has_unconfirmed_set: false,
         };
         user.write("set KEY 0 0 3~NUMBER~").await;
-        user.patience = Duration::from_millis(dice.pick(&[250, 250, 500, 5000]));
+        user.timeout = Duration::from_millis(dice.pick(&[250, 250, 500, 5000]));
         while !is_over.get() {
             user.visit(what, &mut dice).await;
             sleep(dice.millis_up_to(300)).await;
         }
         sleep(SETTLES_WITHIN).await;
-        user.patience = PATIENT;
+        user.timeout = PATIENT;
         let may_be_gone = what == Use::Page || user.has_unconfirmed_set && sets_can_fail;
         let is_there = user.read().await;
         user.check(is_there || may_be_gone, Broken::LostItem, "a miss");

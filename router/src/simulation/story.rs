@@ -171,16 +171,16 @@ fn not_promised(world: &World) -> Vec<Broken> {
 pub(super) async fn eventually(
     world: &World,
     promise: Broken,
-    patience: Duration,
+    timeout: Duration,
     check: impl AsyncFn() -> Option<String>,
 ) -> bool {
-    let until = elapsed() + patience;
+    let until = elapsed() + timeout;
     while let Some(complaint) = check().await {
         if elapsed() > until {
             world.fail(promise, complaint);
             return false;
         }
-        sleep(CHECK_PAUSE.max((elapsed() + patience - until) / 8)).await;
+        sleep(CHECK_PAUSE.max((elapsed() + timeout - until) / 8)).await;
     }
     true
 }
@@ -512,7 +512,7 @@ impl Story {
         if self.faults.has_moved_servers.get() && world.situations.borrow().include(Situation::StateLost) {
             self.operator.doubt();
         }
-        let patience = REST_MAX + world.cluster.router_dead_after;
+        let timeout = REST_MAX + world.cluster.router_dead_after;
         if self.operator.wanted().is_none() {
             self.operator.restore_files().await;
             self.operator.await_files().await;
@@ -524,12 +524,12 @@ impl Story {
                 let is_accepted = self.operator.restore().await;
                 (!is_accepted).then(|| unrest.unwrap_or_else(|| "router 0 accepts no list".to_owned()))
             };
-            eventually(world, Broken::NoRecovery, patience, is_accepted).await;
+            eventually(world, Broken::NoRecovery, timeout, is_accepted).await;
         }
         // If all servers have moved, nothing is served until the earlier changes and the last one are done.
         // A router that is gone can leave a server closed.
         let recovery_max = if self.faults.has_moved_servers.get() || self.faults.has_lost_router.get() {
-            patience
+            timeout
         } else {
             RECOVERY_MAX
         };
@@ -547,9 +547,9 @@ impl Story {
                 .map(|(router, servers)| format!("router {router} uses {servers:?}, not {wanted:?}"))
         };
         let has_present_machines = async || routers().find_map(|router| outdated_machine(world, router));
-        let _ = eventually(world, Broken::NoRest, patience, rests).await
-            && eventually(world, Broken::WrongServers, patience, has_wanted_servers).await
-            && eventually(world, Broken::WrongServers, patience, has_present_machines).await
-            && eventually(world, Broken::NoRest, patience, rests).await;
+        let _ = eventually(world, Broken::NoRest, timeout, rests).await
+            && eventually(world, Broken::WrongServers, timeout, has_wanted_servers).await
+            && eventually(world, Broken::WrongServers, timeout, has_present_machines).await
+            && eventually(world, Broken::NoRest, timeout, rests).await;
     }
 }

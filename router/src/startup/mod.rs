@@ -68,16 +68,16 @@ pub(crate) fn start(
     };
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.
-    let patience = leave_of_predecessor(&options, &access)?;
+    let timeout = leave_of_predecessor(&options, &access)?;
     let host = match &around {
         Some(around) => around.presence.borrow().member.name.clone(),
         None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
     };
     let home = addresses::home(&options, &checked.config, &host);
-    let ledger = takeover::patiently(patience, || {
+    let ledger = takeover::patiently(timeout, || {
         ledger::open(&options, &checked.settings.tls, &disk, &home)
     })?;
-    let bind = |addr: &str| takeover::patiently(patience, || sockets::bind_admin(addr));
+    let bind = |addr: &str| takeover::patiently(timeout, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
     let admin_addr = admin.as_ref().and_then(|listener| listener.local_addr().ok());
     let local_admin = around.as_ref().and_then(|around| around.local_admin);

@@ -166,12 +166,12 @@ impl Stop {
     pub(crate) fn leave(&self) {
         self.drain();
         let stop = self.clone();
-        let patience = self.drain_timeout;
+        let timeout = self.drain_timeout;
         // Do not join the thread that enforces the drain timeout. It ends with the process.
         let _ = std::thread::Builder::new()
             .name("router-leave".to_owned())
             .spawn(move || {
-                std::thread::park_timeout(patience);
+                std::thread::park_timeout(timeout);
                 stop.stop();
             });
     }
@@ -199,11 +199,11 @@ impl Running {
     /// Answers the open requests, then stops the router.
     pub(crate) fn drain(&mut self) {
         self.stop.drain();
-        let patience = self.stop.drain_timeout;
+        let timeout = self.stop.drain_timeout;
         let stop = self.stop.clone();
         let (done, is_done) = mpsc::channel::<()>();
         let last_resort = std::thread::spawn(move || {
-            if is_done.recv_timeout(patience) == Err(mpsc::RecvTimeoutError::Timeout) {
+            if is_done.recv_timeout(timeout) == Err(mpsc::RecvTimeoutError::Timeout) {
                 stop.stop();
             }
         });

@@ -25,8 +25,8 @@ const LEAVE_PATHS: [&str; 2] = ["/drain", "/leave"];
 /// Waits until the router with the admin address `predecessor` can stop without a delay. Releases up to 0.4.0 lack the
 /// path, and [`ask_to_leave`] reports any other error.
 pub(crate) fn prepare(predecessor: &str, token: Option<&Token>) {
-    let patience = STALLED_LOCK_HOLD_MAX + Duration::from_secs(1);
-    let _ = request_within(patience, "POST", predecessor, "/drain/prepare", "", token);
+    let timeout = STALLED_LOCK_HOLD_MAX + Duration::from_secs(1);
+    let _ = request_within(timeout, "POST", predecessor, "/drain/prepare", "", token);
 }
 
 /// Asks the router with the admin address `predecessor` to drain and exit.
@@ -42,10 +42,10 @@ pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(
 
 /// Retries `attempt` while the old router may still hold what it needs, for at most `patience`.
 pub(crate) fn patiently<T>(
-    patience: Duration,
+    timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, StartError>,
 ) -> Result<T, StartError> {
-    let deadline = clock::now() + patience;
+    let deadline = clock::now() + timeout;
     loop {
         match attempt() {
             Err(error) if may_pass(&error) && clock::now() < deadline => {

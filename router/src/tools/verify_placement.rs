@@ -29,7 +29,7 @@ const CHANCE_MAX: f64 = 1e-6;
 const STRAYS_MAX: f64 = 0.01;
 /// The most keys that are read from the lists of all servers together, and the longest wait for one list.
 const LISTED_MAX: usize = 50_000;
-const LIST_PATIENCE: Duration = Duration::from_secs(5);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Other hashes are tried on this many of the keys that the hash finds, and as many of those that it misses.
 const TRIED_KEYS: usize = 100;
 
@@ -246,7 +246,7 @@ async fn held_by<'k>(server: &Server, tls: &Tls, keys: &'k [String]) -> io::Resu
 /// Up to `most` keys of clients. `None` if the server refuses its list, or is busy with another one.
 async fn list(server: &Server, tls: &Tls, most: usize) -> io::Result<Option<Vec<Vec<u8>>>> {
     let connection = open(&resolved(server).await?, tls).await?;
-    let mut list = match timeout(LIST_PATIENCE, KeyList::begin(connection)).await {
+    let mut list = match timeout(LIST_TIMEOUT, KeyList::begin(connection)).await {
         Ok(Ok(list)) => list,
         Ok(Err(InspectError::Unreachable(error))) => return Err(error),
         Ok(Err(InspectError::Refused(_))) | Err(_) => return Ok(None),

@@ -415,11 +415,11 @@ impl ServerConnection {
         let (destination, tls) = (Arc::clone(&self.destination), self.tls.clone());
         // Probes use a short connect timeout, so that one lost packet does not delay a server's recovery by a
         // second.
-        let patience = match self.health.tko() {
+        let timeout = match self.health.tko() {
             Some(_) => self.destination.connect_timeout.min(PROBE_CONNECT_MAX),
             None => self.destination.connect_timeout,
         };
-        let by = now.after(patience);
+        let by = now.after(timeout);
         let opening = open(destination, tls, Arc::clone(&self.ledger));
         self.link = ConnectionState::Connecting(Box::pin(opening), by);
         // Queue a poll in this loop iteration, because the connect starts only when it is first polled.

@@ -32,11 +32,11 @@ impl Attempt {
     /// Returns the time at which a get that was queued at `sent_at` becomes overdue, or `None` if it has no
     /// time limit.
     pub(super) fn late_at(self, sent_at: Micros) -> Option<Micros> {
-        (self.patience_ms() > 0).then(|| sent_at.after(self.patience()))
+        (self.timeout_ms() > 0).then(|| sent_at.after(self.timeout()))
     }
 
-    fn patience(self) -> Duration {
-        Duration::from_millis(self.patience_ms().into())
+    fn timeout(self) -> Duration {
+        Duration::from_millis(self.timeout_ms().into())
     }
 }
 
@@ -46,14 +46,14 @@ impl ServerConnection {
     pub(crate) fn is_late(&self, attempt: Attempt, now: Micros) -> bool {
         // A server that has lately been late must catch up first. Gets that waited behind its backlog would be sent twice.
         let is_behind = |late: Micros, oldest: Micros| {
-            now < late.after(self.destination.server_timeout) && oldest.after(attempt.patience()) <= now
+            now < late.after(self.destination.server_timeout) && oldest.after(attempt.timeout()) <= now
         };
         let owes_reply = |late| {
             self.flight
                 .oldest()
                 .is_some_and(|oldest| oldest <= late || is_behind(late, oldest))
         };
-        self.newest_late.is_some_and(owes_reply) || self.backlog.has_lasted(attempt.patience(), now)
+        self.newest_late.is_some_and(owes_reply) || self.backlog.has_lasted(attempt.timeout(), now)
     }
 
     /// Fails the gets whose time limit has passed at `now`, so that another replica is asked. Their replies
@@ -72,7 +72,7 @@ impl ServerConnection {
         self.flight.for_each_awaited(|entry, note| {
             let mut since = entry.sent_at.max(quiet_from);
             // Another server would probably be just as late, and both would do the work.
-            if 2 * usual >= entry.tag.attempt.patience()
+            if 2 * usual >= entry.tag.attempt.timeout()
                 && !host::without(host::Rule::GetsWaitWhileMostAreLate)
             {
                 since = since.max(now.min(entry.sent_at.max(self.progress_at).after(pause)));

@@ -20,7 +20,7 @@ const COPIED_MAX_BYTES: usize = 32 << 10;
 /// A client is paused while so many of its requests wait for one server, or so many bytes.
 const CLIENT_REQUESTS_MAX: usize = 4096;
 const CLIENT_MAX_BYTES: usize = 512 << 10;
-/// The queue is checked this often within its patience.
+/// The queue is checked this often within its timeout.
 const CHECKS: u32 = 16;
 /// A write to replicas waits at the server in each of its round trips. If it lasts long, it must renew its turn, and other
 /// writes wait for it. Their requests would then take the place of most gets.
@@ -33,8 +33,8 @@ const REPLICA_DEADLINE_MIN: Duration = Duration::from_millis(250);
 const CALM: Duration = Duration::from_secs(10);
 /// A client that closes its side sooner after a request still waits for the reply.
 const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(20);
-/// The patience that impatient clients have left doubles in this time.
-const PATIENCE_RETURNS: Duration = Duration::from_secs(10);
+/// The timeout that impatient clients have left doubles in this time.
+const TIMEOUT_RETURNS: Duration = Duration::from_secs(10);
 
 impl ServerConnection {
     #[inline]
@@ -70,7 +70,7 @@ impl ServerConnection {
                 self.window.widen();
             }
             self.backlog.began = now;
-            self.backlog.check_at = now.after(self.patience(now) / CHECKS);
+            self.backlog.check_at = now.after(self.timeout(now) / CHECKS);
         }
         self.backlog.grew = now;
         self.counters.queued.add(1);
@@ -193,17 +193,17 @@ impl ServerConnection {
     }
 
     /// How long a get may wait, so that its reply still comes in time.
-    fn patience(&self, now: Micros) -> Duration {
+    fn timeout(&self, now: Micros) -> Duration {
         let timeout = self.short_timeout;
         let longest = timeout.saturating_sub(self.window.allowed()).max(timeout / 2);
         let longest = match self.backlog.has_copies {
             true => longest.min(REPLICA_DEADLINE_MIN.max(timeout / REPLICA_DEADLINE_PART)),
             false => longest,
         };
-        self.backlog.impatience.map_or(longest, |(patience, since)| {
+        self.backlog.impatience.map_or(longest, |(time_limit, since)| {
             let passed = Duration::from_micros(now.0.saturating_sub(since.0));
-            patience
-                .mul_f64(1.0 + passed.div_duration_f64(PATIENCE_RETURNS))
+            time_limit
+                .mul_f64(1.0 + passed.div_duration_f64(TIMEOUT_RETURNS))
                 .min(longest)
         })
     }
@@ -224,8 +224,8 @@ impl ServerConnection {
         let since = came.or_else(|| Some(self.backlog.queue.of(Some(client))?.2));
         let waited = since.map(|since| Duration::from_micros(now.0.saturating_sub(since.0)));
         if let Some(waited) = waited.filter(|waited| *waited > HALF_CLOSE_WITHIN) {
-            let patience = self.patience(now);
-            let shorter = patience - patience.saturating_sub(waited / 2) / 8;
+            let timeout = self.timeout(now);
+            let shorter = timeout - timeout.saturating_sub(waited / 2) / 8;
             self.backlog.impatience = Some((shorter, now));
         }
     }
@@ -235,22 +235,22 @@ impl ServerConnection {
         if self.backlog.check_at().is_none_or(|at| now < at) {
             return false;
         }
-        let (patience, timeout) = (self.patience(now), self.destination.server_timeout);
-        self.backlog.check_at = now.after(patience / CHECKS);
-        if self.backlog.has_lasted(patience / 2, now) {
+        let (time_limit, timeout) = (self.timeout(now), self.destination.server_timeout);
+        self.backlog.check_at = now.after(time_limit / CHECKS);
+        if self.backlog.has_lasted(time_limit / 2, now) {
             self.window.note_overload();
         }
         self.window.hurry(match self.backlog.has_copies {
-            true => REPLICA_QUEUEING_MAX.min(patience / 2),
-            false => patience / 2,
+            true => REPLICA_QUEUEING_MAX.min(time_limit / 2),
+            false => time_limit / 2,
         });
         invalidation::internal::client_queues(&self.account)
-            .note(self.window.limit_bytes() * self.peers, patience / 2);
+            .note(self.window.limit_bytes() * self.peers, time_limit / 2);
         // A server that has been silent since a get arrived is stalled, and not overloaded.
         let (progress_at, longer) = (self.progress_at, timeout - self.short_timeout);
         let expired = self.backlog.queue.expire(|waiting| match waiting.class {
-            Class::Read if progress_at <= waiting.since => waiting.since.after(patience + longer) <= now,
-            Class::Read => waiting.since.after(patience) <= now,
+            Class::Read if progress_at <= waiting.since => waiting.since.after(time_limit + longer) <= now,
+            Class::Read => waiting.since.after(time_limit) <= now,
             Class::Step | Class::Write => waiting.since.after(timeout) <= now,
         });
         let has_expired = !expired.is_empty();

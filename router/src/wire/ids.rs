@@ -73,7 +73,7 @@ pub(crate) struct Attempt {
     /// The pool whose route looks for missed keys on other replicas. `NONE` if a suspended request waits for
     /// the reply instead.
     pub pool: PoolId,
-    /// [`Self::patience_ms`], which is even, plus 1 for [`Self::is_repeat`]. A third byte would make each get 2 % dearer.
+    /// [`Self::timeout_ms`], which is even, plus 1 for [`Self::is_repeat`]. A third byte would make each get 2 % dearer.
     terms: u8,
 }
 
@@ -82,8 +82,8 @@ impl Attempt {
     pub(crate) const REPEAT: Self = Self::NONE.repeated();
 
     #[inline]
-    pub(crate) const fn new(pool: PoolId, patience_ms: u8) -> Self {
-        let terms = patience_ms & !1;
+    pub(crate) const fn new(pool: PoolId, timeout_ms: u8) -> Self {
+        let terms = timeout_ms & !1;
         Self { pool, terms }
     }
 
@@ -101,7 +101,7 @@ impl Attempt {
     /// How many milliseconds the router waits for the get's reply before it fails the get as late. 0 means no
     /// limit.
     #[inline]
-    pub(crate) const fn patience_ms(self) -> u8 {
+    pub(crate) const fn timeout_ms(self) -> u8 {
         self.terms & !1
     }
 

@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 /// How long a worker waits for the others to switch configuration, during which it serves no client. They
 /// normally arrive within microseconds, but an overloaded machine can leave a thread unscheduled for much
 /// longer.
-const PATIENCE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -52,7 +52,7 @@ impl BarrierSlot {
         drop(self);
         let mut state = barrier.state.lock();
         let awaits = |state: &mut State| matches!(state, State::Awaits(_));
-        barrier.changed.wait_while_for(&mut state, awaits, PATIENCE);
+        barrier.changed.wait_while_for(&mut state, awaits, TIMEOUT);
         if awaits(&mut state) {
             *state = State::CalledOff;
             barrier.changed.notify_all();

@@ -114,7 +114,7 @@ impl RequestSink for Core {
         if request.is_repeat() {
             attempt = attempt.repeated();
         }
-        if attempt.patience_ms() > 0 && upstream.is_late(attempt, self.now) {
+        if attempt.timeout_ms() > 0 && upstream.is_late(attempt, self.now) {
             upstream.count_unsent(request, attempt);
             return Err((UpstreamError::Skipped, upstream.destination.get_errors));
         }

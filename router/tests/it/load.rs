@@ -190,7 +190,7 @@ fn noise_on_a_socket_hurts_only_that_socket() {
                     let _ = stream.write_all(&noise.garbage());
                     if noise.next().is_multiple_of(2) {
                         let _ = stream.shutdown(std::net::Shutdown::Write);
-                        let _ = stream.set_read_timeout(Some(crate::support::PATIENCE));
+                        let _ = stream.set_read_timeout(Some(crate::support::TIMEOUT));
                         let mut said = Vec::new();
                         let ended = stream.read_to_end(&mut said);
                         assert!(

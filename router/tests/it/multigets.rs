@@ -8,7 +8,7 @@ use std::thread;
 use router::Options;
 use router::embedded::Handle;
 
-use crate::support::{Client, PATIENCE, fake_server, metric};
+use crate::support::{Client, TIMEOUT, fake_server, metric};
 
 /// Keys with this prefix are answered at once. Behind a full window, `get release` would wait.
 const UNHELD: &str = "unheld:";
@@ -72,7 +72,7 @@ impl Bench {
             events.send(Event::Answered).expect("the test waits");
         });
         let mut round_trips = 0;
-        while let Event::Holding = self.events.1.recv_timeout(PATIENCE).expect("progress") {
+        while let Event::Holding = self.events.1.recv_timeout(TIMEOUT).expect("progress") {
             round_trips += 1;
             self.releasing.get(&format!("{prefix}release"));
         }

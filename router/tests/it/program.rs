@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Client, PATIENCE, eventually};
+use crate::support::{Client, TIMEOUT, eventually};
 
 fn program() -> Command {
     Command::new(env!("CARGO_BIN_EXE_router"))
@@ -193,7 +193,7 @@ fn it_says_when_it_is_ready_and_ends_with_its_last_reply_when_stopped() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}")),
     });
-    assert_eq!(status.code(), Some(0), "within {PATIENCE:?}");
+    assert_eq!(status.code(), Some(0), "within {TIMEOUT:?}");
     let mut rest = String::new();
     stdout.read_to_string(&mut rest).expect("the rest");
     assert_eq!(rest, "", "one line and no more");

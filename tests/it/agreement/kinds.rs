@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::rejoining_servers::{KEYS, list, read, write};
 
 /// Starts two routers. The first one is also the coordinator.
@@ -50,7 +50,7 @@ fn post(router: &Process, body: &Value) {
 /// Waits until a field in the router's `GET /change` response equals `wanted`.
 #[track_caller]
 fn is_at(router: &Process, field: &str, wanted: &Value) {
-    eventually(PATIENCE, "the change is so far", || {
+    eventually(TIMEOUT, "the change is so far", || {
         let told = change(router);
         match told.pointer(field) == Some(wanted) {
             true => Ok(()),
@@ -175,7 +175,7 @@ fn a_router_that_is_configured_with_other_servers_than_its_cluster_says_so() {
     let same = start(&all, &coordinator);
     let other = start(&server_list(&servers[..2]), &coordinator);
     let says_so = |router: &Process| router.stderr().contains("other servers than its cluster");
-    eventually(PATIENCE, "it says so", || match says_so(&other) {
+    eventually(TIMEOUT, "it says so", || match says_so(&other) {
         true => Ok(()),
         false => Err(other.stderr()),
     });

@@ -18,7 +18,7 @@ use tests::{
 use crate::rejoining_servers::{KEYS, list, read, used, write};
 
 /// A long timeout, because a resize may have to wait until a killed router is declared dead.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Routers {
     servers: Vec<Process>,
@@ -59,7 +59,7 @@ impl Routers {
         let names: BTreeSet<String> = to.iter().map(|server| format!("n{server}")).collect();
         for router in routers {
             let router = &self.routers[*router];
-            eventually(PATIENCE, "the routers use the new list", || match used(router) {
+            eventually(TIMEOUT, "the routers use the new list", || match used(router) {
                 used if used == names => Ok(()),
                 _ => Err(scrape::get(router.admin(), "/change").1),
             });
@@ -132,7 +132,7 @@ fn a_router_in_touch_with_its_coordinator_never_stops_answering() {
     let coordinators = ["own", "first"].map(str::to_owned);
     let routers = Routers::start(Program::CacheNode, 3, &coordinators, &["--on-partition", "miss"]);
     let mut client = routers.client(1);
-    eventually(PATIENCE, "it takes part", || {
+    eventually(TIMEOUT, "it takes part", || {
         client
             .try_set("key", 0, b"v")
             .map_err(|error| error.to_string())

@@ -4,7 +4,7 @@ use tests::{client::Client, clock::unix_seconds, eventually, process::Program};
 
 use super::{
     keys::{Keys, cas_unique},
-    pool::{Layout, PATIENCE, Plan, Pool},
+    pool::{Layout, Plan, Pool, TIMEOUT},
     with_memcached,
 };
 
@@ -102,7 +102,7 @@ fn all_copies_share_the_jitter_of_a_unix_time_also_after_a_repair() {
         for key in &keys.names {
             first.ask(&format!("delete {key}"));
             client.ask(&format!("incr {key} 1"));
-            eventually(PATIENCE, "the copy is back", || {
+            eventually(TIMEOUT, "the copy is back", || {
                 match first.ask(&format!("mg {key} s")) {
                     reply if reply == "HD s1" => Ok(()),
                     reply => Err(format!("{reply}, {:?}", client.get(key))),
@@ -119,7 +119,7 @@ fn a_hot_key_expires(program: Program) {
     let mut servers = Vec::from_iter(pool.servers.iter().map(|server| server.client()));
     let (mut client, mut evictions) = (pool.client(0), 0);
     assert_eq!(client.ask("set hot 0 4 1\r\nx"), "STORED");
-    eventually(PATIENCE, "the key expires", || {
+    eventually(TIMEOUT, "the key expires", || {
         if servers.iter_mut().all(|server| server.ask("mg hot s") == "HD s1") {
             servers[evictions % 3].ask("delete hot");
             evictions += 1;

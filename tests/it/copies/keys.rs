@@ -2,7 +2,7 @@
 
 use tests::{client::Client, eventually};
 
-use super::pool::{PATIENCE, Pool};
+use super::pool::{Pool, TIMEOUT};
 
 /// The keys in one multiget, or the sets in one pipeline.
 const BATCH: usize = 50;
@@ -113,7 +113,7 @@ impl Keys {
 
     #[track_caller]
     pub(super) fn await_copies(&self, pool: &Pool, count: usize) {
-        eventually(PATIENCE, "each key has its copies", || {
+        eventually(TIMEOUT, "each key has its copies", || {
             self.have_copies(pool, count)
         });
     }

@@ -9,7 +9,7 @@ use tests::{
     scrape,
 };
 
-use super::{keys::Keys, pool::PATIENCE};
+use super::{keys::Keys, pool::TIMEOUT};
 
 #[test]
 #[ignore = "slow"]
@@ -49,7 +49,7 @@ fn servers_and_router_take_their_zones_from_kubernetes() {
     );
 
     api.tell_routers(&routers);
-    eventually(PATIENCE, "the gets stay in zone b", || {
+    eventually(TIMEOUT, "the gets stay in zone b", || {
         let before = direct.each_mut().map(|node| node.stat("get_hits"));
         keys.assert_hits(&mut client, "with zones");
         let hits = [0, 1, 2, 3].map(|node| direct[node].stat("get_hits") - before[node]);

@@ -4,7 +4,7 @@ use tests::{client::Client, eventually, process::Program};
 
 use super::{
     keys::{Keys, cas_unique},
-    pool::{Layout, PATIENCE, Plan, Pool},
+    pool::{Layout, Plan, Pool, TIMEOUT},
     with_memcached,
 };
 
@@ -39,7 +39,7 @@ fn keys(moment: &str, command: usize) -> Keys {
 }
 
 fn run(client: &mut Client, key: &str, (request, reply, _): Command) {
-    eventually(PATIENCE, "the cas unique fits", || {
+    eventually(TIMEOUT, "the cas unique fits", || {
         let mut line = request.replace("KEY", key);
         if request.contains("GETS") {
             line = line.replace("GETS", &cas_unique(client, key));

@@ -14,7 +14,7 @@ use tests::{
     scrape,
 };
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 /// The routers' state lies here, because writes fail if a busy disk saves their pending deletes too late.
 const IN_MEMORY: &str = "/dev/shm";
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -93,7 +93,7 @@ impl Plan {
         pool.await_steady(pool.copies());
         for router in 0..self.routers {
             let mut client = pool.client(router);
-            eventually(PATIENCE, "the router serves", || {
+            eventually(TIMEOUT, "the router serves", || {
                 match client.ask("incr absent 1") {
                     reply if reply == "NOT_FOUND" => Ok(()),
                     reply => Err(reply),
@@ -143,7 +143,7 @@ impl Server {
         if program.is_stock() {
             args.extend(["-U", "0", "-u", "root"]);
         }
-        self.process = eventually(PATIENCE, "the server starts on its port", || {
+        self.process = eventually(TIMEOUT, "the server starts on its port", || {
             Process::try_start(program, &args)
         });
     }
@@ -249,7 +249,7 @@ impl Pool {
     /// Sends `POST /topology` to a router, which must accept it.
     #[track_caller]
     pub(super) fn post(&self, router: usize, change: &Value) {
-        eventually(PATIENCE, "the router can take a change", || {
+        eventually(TIMEOUT, "the router can take a change", || {
             match scrape::post(self.routers[router].admin(), "/topology", &change.to_string()) {
                 (200 | 202, _) => Ok(()),
                 (503, answer) => Err(answer),
@@ -262,7 +262,7 @@ impl Pool {
     #[track_caller]
     pub(super) fn await_change(&self, what: &str, is_so: impl Fn(&Value) -> bool) {
         for router in &self.routers {
-            eventually(PATIENCE, what, || match Fleet::change(router) {
+            eventually(TIMEOUT, what, || match Fleet::change(router) {
                 change if is_so(&change) => Ok(()),
                 change => Err(change.to_string()),
             });
@@ -275,7 +275,7 @@ impl Pool {
         let named = |server: &Server| (server.name.clone(), server.address().to_string());
         let wanted: BTreeMap<String, String> = self.servers.iter().map(named).collect();
         for router in &self.routers {
-            eventually(PATIENCE, "the router uses the servers and copies", || {
+            eventually(TIMEOUT, "the router uses the servers and copies", || {
                 let (_, body) = scrape::get(router.admin(), "/topology");
                 let topology: Value = serde_json::from_str(&body).expect("an answer in JSON");
                 let pool = &topology["pools"][0];

@@ -10,7 +10,7 @@ use tests::{
 };
 
 use super::{
-    pool::{Layout, PATIENCE, Plan},
+    pool::{Layout, Plan, TIMEOUT},
     with_memcached,
 };
 
@@ -51,7 +51,7 @@ fn memcached_1_6_12_keeps_no_turn_and_no_claim_after_a_write() {
         let list = format!("{},{}", servers[0].addr(), servers[1].addr());
         let router = Process::start(Program::Router, &["--sharded", &list, "--copies", "2"]);
         let mut client = Client::connect(router.addr());
-        eventually(PATIENCE, "the router serves", || {
+        eventually(TIMEOUT, "the router serves", || {
             match client.try_set("lock", 0, b"1") {
                 Ok(reply) if reply == "STORED" => Ok(()),
                 reply => Err(format!("{reply:?}")),

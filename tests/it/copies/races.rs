@@ -9,7 +9,7 @@ use tests::{client::Client, eventually, process::Program};
 
 use super::{
     keys::{Keys, text},
-    pool::{PATIENCE, Plan, Pool},
+    pool::{Plan, Pool, TIMEOUT},
     with_memcached,
 };
 
@@ -54,7 +54,7 @@ fn race(pool: &Pool, command: &str) -> (Keys, Vec<Vec<String>>) {
 /// Waits until each key has three equal copies, and returns their values. No client reads them meanwhile.
 #[track_caller]
 fn await_equal_copies(pool: &Pool, keys: &Keys) -> Vec<String> {
-    eventually(PATIENCE, "each key has three equal copies", || {
+    eventually(TIMEOUT, "each key has three equal copies", || {
         let all = keys.copies(pool);
         let is_wrong =
             |copies: &&Vec<String>| copies.len() != 3 || copies.iter().any(|copy| *copy != copies[0]);
@@ -96,7 +96,7 @@ fn a_lock_has_one_holder(pool: &Pool) {
     let holders = AtomicUsize::new(0);
     at_each_router(pool, |client| {
         for _ in 0..LOCKS_PER_ROUTER {
-            eventually(PATIENCE, "the lock is free", || {
+            eventually(TIMEOUT, "the lock is free", || {
                 // Several tries without a pause make it likely that one meets the holder's delete.
                 let mut replies = (0..20).map(|_| client.ask("add lock 0 0 1\r\nx"));
                 let reply = replies.find(|reply| reply != "NOT_STORED");

@@ -5,7 +5,7 @@ use tests::{eventually, process::Program};
 
 use super::{
     keys::Keys,
-    pool::{Layout, PATIENCE, Plan, Pool},
+    pool::{Layout, Plan, Pool, TIMEOUT},
     traffic::under_traffic,
     with_memcached,
 };
@@ -21,7 +21,7 @@ fn restart(pool: &mut Pool, place: usize, idle: &Keys) {
         pool.servers[place].restart();
     } else {
         pool.servers[place].restart();
-        eventually(PATIENCE, "the server is refilled", || {
+        eventually(TIMEOUT, "the server is refilled", || {
             match idle.count(&mut pool.servers[place].client()) {
                 count if count == held => Ok(()),
                 count => Err(format!("{count} of {held}")),
@@ -89,7 +89,7 @@ fn status_is_not_well_before_a_server_that_has_just_restarted_is_refilled() {
     for place in 0..plan.servers {
         let held = idle.count(&mut pool.servers[place].client());
         pool.servers[place].restart();
-        eventually(PATIENCE, "all is well", || {
+        eventually(TIMEOUT, "all is well", || {
             match crate::operator::hearth(&pool.routers[0], "status") {
                 (0, _) => Ok(()),
                 (_, text) => Err(text),
@@ -115,7 +115,7 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
     pool.servers[1].restart();
     pool.await_filling(1);
     assert_eq!(gauges(&pool), [2.0, 1.0, 1.0]);
-    eventually(PATIENCE, "the refill begins", || {
+    eventually(TIMEOUT, "the refill begins", || {
         match idle.count(&mut pool.servers[1].client()) {
             0 => Err("no key is copied".to_owned()),
             _ => Ok(()),
@@ -144,7 +144,7 @@ fn sets_that_are_under_way_when_a_server_dies_are_kept_by_the_other_copy() {
         pool.servers[0].process.freeze();
         std::thread::scope(|scope| {
             scope.spawn(|| newer.store(&mut client));
-            eventually(PATIENCE, "claims replace the survivor's copies", || {
+            eventually(TIMEOUT, "claims replace the survivor's copies", || {
                 match keys.count(&mut survivor) {
                     count if count < keys.names.len() => Ok(()),
                     _ => Err("it has all keys".to_owned()),
@@ -170,7 +170,7 @@ fn flush_all_empties_all_copies_and_a_refill_brings_nothing_back() {
         let mut client = pool.client(0);
         flushed.store(&mut client);
         pool.servers[0].restart();
-        eventually(PATIENCE, "the refill begins", || {
+        eventually(TIMEOUT, "the refill begins", || {
             match flushed.count(&mut pool.servers[0].client()) {
                 0 => Err("no key is copied".to_owned()),
                 _ => Ok(()),

@@ -5,7 +5,7 @@ use tests::{client::Client, eventually, fault::Fault, process::Program};
 
 use super::{
     keys::{Keys, text},
-    pool::{PATIENCE, Plan, Pool},
+    pool::{Plan, Pool, TIMEOUT},
     with_memcached,
 };
 
@@ -83,7 +83,7 @@ fn reads_stay_in_the_zone(pool: &Pool) {
         let mut client = pool.client(router);
         for read in Read::ALL {
             // On a busy machine, some gets are late and go to another zone as well.
-            eventually(PATIENCE, "no value crosses zones", || {
+            eventually(TIMEOUT, "no value crosses zones", || {
                 match values_moved(pool, router, || read.assert_hits(&mut client, &keys)) {
                     [same, cross] if same >= held as f64 && cross < 1.0 => Ok(()),
                     moved => Err(format!("{read:?} at router {router}: {moved:?}")),
@@ -106,7 +106,7 @@ fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
         let [_, cross] = values_moved(pool, router, || read.assert_hits(&mut client, &keys));
         assert!(cross >= keys.names.len() as f64, "{read:?}: {cross}");
         // A get whose miss comes late repairs nothing, so the client keeps reading.
-        eventually(PATIENCE, "the zone has its copy again", || {
+        eventually(TIMEOUT, "the zone has its copy again", || {
             read.assert_hits(&mut client, &keys);
             keys.have_copies(pool, 3)
                 .map_err(|error| format!("{read:?}: {error:.200}"))
@@ -123,7 +123,7 @@ fn popular_keys_return_to_zones_without_readers(pool: &Pool) {
             server.ask(&format!("delete {name}"));
         }
     }
-    eventually(PATIENCE, "all zones have their copies again", || {
+    eventually(TIMEOUT, "all zones have their copies again", || {
         (0..20).for_each(|_| Read::Multiget.assert_hits(&mut client, &keys));
         keys.have_copies(pool, 3)
     });

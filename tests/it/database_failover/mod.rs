@@ -19,7 +19,7 @@ use tests::{
     scrape,
 };
 
-use crate::database_log::{PATIENCE, router, wait_for_a_reader};
+use crate::database_log::{TIMEOUT, router, wait_for_a_reader};
 
 const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
 
@@ -42,7 +42,7 @@ fn url(kind: Kind, primary: &Path) -> String {
 #[track_caller]
 fn expect_left(router: &Process, deleted: &[&str], left: &[&str]) {
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, "keys are deleted", || {
+    eventually(TIMEOUT, "keys are deleted", || {
         match deleted.iter().find(|key| client.get(key).is_some()) {
             None => Ok(()),
             Some(key) => Err(format!("{key}\n{}", router.stderr())),
@@ -71,7 +71,7 @@ fn fill(router: &Process) {
 /// Waits until the part `log` of `GET /changes` meets a condition.
 #[track_caller]
 fn expect_log(router: &Process, what: &str, holds: impl Fn(&Value) -> bool) {
-    eventually(PATIENCE, what, || {
+    eventually(TIMEOUT, what, || {
         let page: Value = serde_json::from_str(&scrape::get(router.admin(), "/changes").1).expect("JSON");
         holds(&page["log"])
             .then_some(())
@@ -218,7 +218,7 @@ fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
 
     // While the router is stopped, make one change on the old primary and one on the replica that takes over.
     running.signal(Signal::TERM);
-    running.wait(PATIENCE);
+    running.wait(TIMEOUT);
     sql.query("UPDATE users SET mail = 'x' WHERE id = 2");
     second.replicate(&first);
     let mut sql = second.client();
@@ -232,7 +232,7 @@ fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
     // Fail over to a server that lacks transactions the router has already read. Any cached row may now be
     // stale.
     running.signal(Signal::TERM);
-    running.wait(PATIENCE);
+    running.wait(TIMEOUT);
     lead_to(&primary, &without_changes);
     without_changes.client().query("CREATE DATABASE test");
     let running = start();
@@ -274,7 +274,7 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
 
     // The router now reads changes from the promoted replica.
     wait_for_a_reader(std::slice::from_ref(&running));
-    eventually(PATIENCE, "the table's keys are cached again", || {
+    eventually(TIMEOUT, "the table's keys are cached again", || {
         fill(&running);
         let found = Client::connect(running.addr()).get("user:1");
         found.map(drop).ok_or_else(|| running.stderr())
@@ -305,7 +305,7 @@ fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
     wait_for_a_reader(std::slice::from_ref(&router));
     sql.query("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'");
     sql.query("SELECT pg_reload_conf()");
-    eventually(PATIENCE, "the router sees the setting", || {
+    eventually(TIMEOUT, "the router sees the setting", || {
         let page = scrape::get(router.admin(), "/changes").1.replace(' ', "");
         page.contains("standby_names\":true").then_some(()).ok_or(page)
     });
@@ -314,7 +314,7 @@ fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
     sql.query("INSERT INTO users VALUES (1)");
     let end = sql.query("SELECT pg_current_wal_flush_lsn()").concat();
     expect_left(&router, &["user:1"], &["user:2"]);
-    eventually(PATIENCE, "the slot advances", || {
+    eventually(TIMEOUT, "the slot advances", || {
         // The router must not report a flush position, because PostgreSQL would then count it as a
         // synchronous replica.
         assert_eq!(

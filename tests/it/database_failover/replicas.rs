@@ -5,7 +5,7 @@ use tests::{database::Database, eventually};
 
 use super::switchover::session;
 use super::{Single, expect_left, expect_log, fill, has_error, is_current};
-use crate::database_log::PATIENCE;
+use crate::database_log::TIMEOUT;
 
 fn is_behind(log: &Value) -> bool {
     log["behind_seconds"].as_u64() >= Some(1)
@@ -40,14 +40,14 @@ pub(super) fn the_delay_includes_that_of_a_standby(primary: &Database, standby: 
     );
     let Single { router, node, .. } = &Single::start(&url);
     // A standby creates a slot when its primary has logged the running transactions.
-    eventually(PATIENCE, "the router reads the standby", || {
+    eventually(TIMEOUT, "the router reads the standby", || {
         on_primary.query("SELECT pg_log_standby_snapshot()");
         let mut readers = sql.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'");
         readers.pop().ok_or_else(|| router.stderr())
     });
     fill(node);
     sql.query("SELECT pg_wal_replay_pause()");
-    eventually(PATIENCE, "the replay has paused", || {
+    eventually(TIMEOUT, "the replay has paused", || {
         let mut paused = sql.query("SELECT 1 WHERE pg_get_wal_replay_pause_state() = 'paused'");
         paused.pop().ok_or_else(String::new)
     });

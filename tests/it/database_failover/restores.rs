@@ -11,7 +11,7 @@ use tests::{
 
 use super::switchover::session;
 use super::{Single, expect_left, expect_log, fill, gaps, is_current};
-use crate::database_log::PATIENCE;
+use crate::database_log::TIMEOUT;
 
 /// Inserts a row, waits until the router has read that, and caches the row.
 fn insert(database: &Database, single: &Single, id: u32) {
@@ -34,7 +34,7 @@ fn stop(database: &Database, single: &mut Single) {
         let since = "SELECT (extract(epoch FROM now()) * 1e6)::bigint";
         let since_us = sql.query(since).concat().parse().ok();
         sql.query("UPDATE users SET version = version + 1 WHERE id = 0");
-        eventually(PATIENCE, "the commit is saved", || {
+        eventually(TIMEOUT, "the commit is saved", || {
             let saved = saved("database-server.json");
             (saved["commit"]["at_us"].as_u64() >= since_us)
                 .then_some(())
@@ -42,7 +42,7 @@ fn stop(database: &Database, single: &mut Single) {
         });
     } else {
         let end = sql.query("SHOW BINARY LOGS").pop().expect("a file") + "\t";
-        eventually(PATIENCE, "the position is saved", || {
+        eventually(TIMEOUT, "the position is saved", || {
             let saved = saved("database-position.json");
             let place = format!(
                 "{}\t{}\t",

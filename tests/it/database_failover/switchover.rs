@@ -18,7 +18,7 @@ use tests::{
 };
 
 use super::{RULES, expect_log, gaps, is_current, lead_to, url};
-use crate::database_log::{Cache, PATIENCE, router};
+use crate::database_log::{Cache, TIMEOUT, router};
 use crate::operator::hearth;
 
 const ROWS: u32 = 100;
@@ -51,7 +51,7 @@ pub(super) fn catch_up(primary: &Database, replica: &Database) {
     } else {
         "public"
     };
-    eventually(PATIENCE, "the replica has caught up", || {
+    eventually(TIMEOUT, "the replica has caught up", || {
         let found = replica
             .client()
             .try_query(&format!("SELECT id FROM {schema}.marks WHERE id = {id}"));
@@ -69,7 +69,7 @@ fn status(router: &Process) -> Result<String, String> {
 
 #[track_caller]
 fn expect_problem(router: &Process, part: &str) {
-    eventually(PATIENCE, part, || match status(router) {
+    eventually(TIMEOUT, part, || match status(router) {
         Err(text) if text.contains(part) => Ok(()),
         Ok(text) | Err(text) => Err(text),
     });
@@ -103,7 +103,7 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
     let (primary, is_over, rounds) = (&RwLock::new(0), &AtomicBool::new(false), &AtomicUsize::new(0));
     let let_traffic_pass = || {
         let wanted = rounds.load(Ordering::Relaxed) + 200;
-        eventually(PATIENCE, "traffic passes", || {
+        eventually(TIMEOUT, "traffic passes", || {
             (rounds.load(Ordering::Relaxed) >= wanted)
                 .then_some(())
                 .ok_or_else(String::new)
@@ -168,11 +168,11 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
     });
 
     for router in &routers {
-        eventually(PATIENCE, "all is well", || status(router));
+        eventually(TIMEOUT, "all is well", || status(router));
     }
     let (mut sql, mut server) = (session(new), Client::connect(node.addr()));
     let mut expect_no_old_value = |sql: &mut Sql| {
-        eventually(PATIENCE, "no old value is left", || {
+        eventually(TIMEOUT, "no old value is left", || {
             for (id, version) in sql
                 .query("SELECT version FROM users ORDER BY id")
                 .iter()

@@ -17,7 +17,7 @@ use tests::{
     scrape,
 };
 
-use crate::database_log::{PATIENCE, router, wait_for_a_reader};
+use crate::database_log::{TIMEOUT, router, wait_for_a_reader};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flavor {
@@ -83,7 +83,7 @@ impl<'d> Reader<'d> {
             .pop()
             .expect("a file");
         let file = file.split('\t').next().expect("a name");
-        eventually(PATIENCE, "the position is saved", || {
+        eventually(TIMEOUT, "the position is saved", || {
             let saved = fs::read_to_string(self.folder.path().join("state0/database-position.json"));
             let saved = saved.unwrap_or_default();
             saved.contains(file).then_some(()).ok_or(saved)
@@ -108,7 +108,7 @@ impl<'d> Reader<'d> {
 
     #[track_caller]
     fn expect_deleted(&mut self, key: &str) {
-        eventually(PATIENCE, &format!("{key} is deleted"), || {
+        eventually(TIMEOUT, &format!("{key} is deleted"), || {
             match self.client.get(key) {
                 None => Ok(()),
                 Some(_) => Err(self.router.stderr()),
@@ -128,7 +128,7 @@ impl<'d> Reader<'d> {
     /// Waits until each of the `named` tables has a problem, and no other table.
     #[track_caller]
     fn expect_problems(&self, named: &[&str]) {
-        eventually(PATIENCE, &format!("problems of {named:?}"), || {
+        eventually(TIMEOUT, &format!("problems of {named:?}"), || {
             let problems = &self.status()["rule_problems"];
             let is_right = problems.as_array().map(Vec::len) == Some(named.len())
                 && named

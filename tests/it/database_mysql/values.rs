@@ -229,7 +229,7 @@ pub(super) fn key_text_equals_what_select_prints(database: &Database, flavor: Fl
     }
     reader.catch_up();
     tests::eventually(
-        crate::database_log::PATIENCE,
+        crate::database_log::TIMEOUT,
         &format!("all keys of seed {seed} are deleted"),
         || {
             let replies = ask_all(&mut reader, &|key| format!("mg {key} b\r\n"));

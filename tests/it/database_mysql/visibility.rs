@@ -5,7 +5,7 @@ use std::thread;
 use tests::{database::Database, eventually};
 
 use super::{Flavor, Reader, rule, session};
-use crate::database_log::PATIENCE;
+use crate::database_log::TIMEOUT;
 
 pub(super) fn keys_are_deleted_at_xa_commit(database: &Database) {
     session(database).query("CREATE TABLE xa (id int PRIMARY KEY)");
@@ -42,7 +42,7 @@ pub(super) fn reads_can_name_a_transaction_with_a_tag(database: &Database) {
     reader.client.set("tagged:1", "old");
     reader.client.set("tagged:2", "current");
     sql.query("SET gtid_next = 'AUTOMATIC:shop'; INSERT INTO tagged VALUES (1)");
-    eventually(PATIENCE, "the transaction is carried out", || {
+    eventually(TIMEOUT, "the transaction is carried out", || {
         let found = reader.client.get(&format!("tagged:2|after={uuid}:shop:1"));
         found.map(drop).ok_or_else(|| reader.router.stderr())
     });
@@ -79,7 +79,7 @@ pub(super) fn gaps_between_the_numbers_of_a_group_are_kept(database: &Database) 
     reader.client.set("member:0", "current");
     reader.client.set("member:2", "old");
     insert(1_000_001);
-    eventually(PATIENCE, "both transactions count", || {
+    eventually(TIMEOUT, "both transactions count", || {
         let found = reader.client.get(&format!("member:0|after={GROUP}:1:1000001"));
         found.map(drop).ok_or_else(|| reader.router.stderr())
     });
@@ -108,7 +108,7 @@ pub(super) fn gaps_between_the_numbers_of_a_group_are_kept(database: &Database) 
             .replace("\"seen\"", "\"a\"");
         std::fs::write(&file, saved.replace("\"created\"", "\"b\"")).expect("written");
     });
-    eventually(PATIENCE, "the true set is known", || {
+    eventually(TIMEOUT, "the true set is known", || {
         let found = reader.client.get(&format!("member:0|after={GROUP}:1-2:1000001"));
         found.map(drop).ok_or_else(|| reader.router.stderr())
     });
@@ -151,12 +151,12 @@ pub(super) fn keys_are_deleted_when_a_commit_stops_waiting(database: &Database, 
                 .expect(name)
         };
         let waiting = format!("{semi_sync}_wait_sessions");
-        eventually(PATIENCE, "the commit waits", || {
+        eventually(TIMEOUT, "the commit waits", || {
             (number(&waiting) > 0).then_some(()).ok_or(String::new())
         });
         // By then, a router that does not wait has had time to delete the key.
         let queries = number("Questions");
-        eventually(PATIENCE, "some queries have passed", || {
+        eventually(TIMEOUT, "some queries have passed", || {
             (number("Questions") > queries + 30)
                 .then_some(())
                 .ok_or(String::new())

@@ -14,7 +14,7 @@ use tests::{
     scrape,
 };
 
-use crate::database_log::{PATIENCE, router, wait_for_a_reader};
+use crate::database_log::{TIMEOUT, router, wait_for_a_reader};
 
 /// A database and a cache server, for routers that a test starts.
 struct Shop {
@@ -38,7 +38,7 @@ fn metric(router: &Process, name: &str) -> f64 {
 #[track_caller]
 fn expect_hit(router: &Process, key: &str, is_hit: bool) {
     let mut client = Client::connect(router.addr());
-    eventually(PATIENCE, key, || {
+    eventually(TIMEOUT, key, || {
         (client.get(key).is_some() == is_hit)
             .then_some(())
             .ok_or_else(|| router.stderr())
@@ -47,7 +47,7 @@ fn expect_hit(router: &Process, key: &str, is_hit: bool) {
 
 #[track_caller]
 fn expect_status(router: &Process, part: &str) {
-    eventually(PATIENCE, part, || {
+    eventually(TIMEOUT, part, || {
         let page = scrape::get(router.admin(), "/changes").1;
         page.contains(part).then_some(()).ok_or(page + &router.stderr())
     });
@@ -104,7 +104,7 @@ impl Shop {
 
     #[track_caller]
     fn wait_for(&mut self, query: &str) -> String {
-        eventually(PATIENCE, query, || {
+        eventually(TIMEOUT, query, || {
             self.sql.query(query).pop().ok_or_else(String::new)
         })
     }
@@ -171,7 +171,7 @@ fn statements_delete_the_keys_of_the_tables_whose_rows_they_change() {
     assert_eq!(client.get("grown:8"), None);
     assert_eq!(metric(&router, "router_database_log_gaps_total"), 0.0);
 
-    eventually(PATIENCE, "the tables are saved", || {
+    eventually(TIMEOUT, "the tables are saved", || {
         let saved = std::fs::read_to_string(shop.folder.path().join("state0/database-tables.json"));
         saved
             .is_ok_and(|saved| saved.contains("offline"))
@@ -283,7 +283,7 @@ fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
     let mut first = shop.router(&rules, &url);
     shop.store(&["users:7"]);
     let saved = shop.folder.path().join("state0/database-read.json");
-    eventually(PATIENCE, "the router has saved its delay", || {
+    eventually(TIMEOUT, "the router has saved its delay", || {
         saved.exists().then_some(()).ok_or_else(String::new)
     });
     first.kill();

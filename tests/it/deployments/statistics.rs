@@ -12,7 +12,7 @@ use tests::{eventually, scrape};
 use crate::operator::hearth;
 use crate::targets::stock_memcached;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const GROUPS: [&str; 6] = ["", "items", "slabs", "settings", "sizes", "extstore"];
 
 /// The names in a group, asked in the binary protocol. `None` if the server refuses it.
@@ -118,7 +118,7 @@ fn a_name_of_memcached_stands_only_in_the_groups_where_memcached_has_it() {
                 let what = format!("{what} with {items} items, {protocol}");
                 let (mut wanted, known) = groups_of(&theirs, ask);
                 wanted.remove("extstore");
-                let (answered, mut places) = eventually(PATIENCE, &what, || {
+                let (answered, mut places) = eventually(TIMEOUT, &what, || {
                     let found = groups_of(cluster, ask);
                     if found.0.is_superset(&wanted) {
                         Ok(found)
@@ -199,7 +199,7 @@ fn counters(client: &mut Client, router: &Process) -> BTreeMap<String, f64> {
 fn no_counter_of_a_router_falls_or_leaps_when_servers_hang_restart_leave_and_join() {
     let start = || Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]);
     let mut nodes = [start(), start(), start()];
-    // Only the router's own patience can end the wait for a server that hangs.
+    // Only the router's own timeout can end the wait for a server that hangs.
     let list = tests::cluster::server_list(&nodes);
     let router = Process::start(Program::Router, &["--sharded", &list, "--server-timeout", "10m"]);
     let mut client = Client::connect(router.addr());
@@ -215,7 +215,7 @@ fn no_counter_of_a_router_falls_or_leaps_when_servers_hang_restart_leave_and_joi
     };
     let evicted: u64 = evictions(&nodes);
     assert!(evicted > 100);
-    eventually(PATIENCE, "the router has the sum", || {
+    eventually(TIMEOUT, "the router has the sum", || {
         let sum = client.stat("evictions");
         (sum == evicted).then_some(()).ok_or(sum.to_string())
     });
@@ -250,7 +250,7 @@ fn no_counter_of_a_router_falls_or_leaps_when_servers_hang_restart_leave_and_joi
     nodes[1].kill();
     check("a crash");
     nodes[1] = Process::restart_node(nodes[1].addr());
-    eventually(PATIENCE, "the router asks the new process", || {
+    eventually(TIMEOUT, "the router asks the new process", || {
         check("a restart");
         let up = Client::connect(router.addr()).stat("num_servers_down") == 0;
         up.then_some(()).ok_or_else(String::new)

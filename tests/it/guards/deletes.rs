@@ -13,7 +13,7 @@ use tests::{
 
 use super::{Router, hits, keys, node, store};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs memcached"]
@@ -32,7 +32,7 @@ fn with_own_keys_a_server_without_key_lists_is_never_emptied() {
     store(&mut router.client(), &own);
     let (code, said) = router.hearth("delete --prefix shop: --yes");
     assert!(code == 1 && said.contains("stay misses"), "{code}: {said}");
-    eventually(PATIENCE, "the status has the cure", || {
+    eventually(TIMEOUT, "the status has the cure", || {
         match router.hearth("status") {
             (1, said) if said.contains("/invalidations/discard") => Ok(()),
             (_, said) => Err(said),
@@ -59,7 +59,7 @@ fn with_own_keys_flush_all_deletes_only_those_keys() {
     assert!(client.ask("flush_all 5").starts_with("SERVER_ERROR"));
     assert_eq!(client.ask("flush_all"), "OK");
     assert_eq!(hits(&mut client, &own), 0);
-    eventually(PATIENCE, "the server has deleted them", || {
+    eventually(TIMEOUT, "the server has deleted them", || {
         match hits(&mut direct, &own) {
             0 => Ok(()),
             left => Err(format!("{left} are left")),
@@ -89,7 +89,7 @@ fn too_many_prefixes_are_refused_and_empty_no_server() {
         "{refusal:?}"
     );
     proxy.set(Fault::None);
-    eventually(PATIENCE, "the other keys are there", || {
+    eventually(TIMEOUT, "the other keys are there", || {
         match hits(&mut router.client(), &kept) {
             50 => Ok(()),
             found => Err(format!("{found} hits")),
@@ -118,7 +118,7 @@ fn a_key_of_hearth_top_can_be_pasted() {
     for key in ["café:menu".as_bytes(), br"App\Models\x41:1", b"bytes\xff\x01:*"] {
         let get = [b"get ", key, b"\r\n"].concat();
         client.exchange([b"set ", key, b" 0 0 1\r\nv\r\n"].concat(), "STORED\r\n");
-        let shown = eventually(PATIENCE, "the key is popular", || {
+        let shown = eventually(TIMEOUT, "the key is popular", || {
             client.exchange(
                 get.repeat(500),
                 [b"VALUE ", key, b" 0 1\r\nv\r\nEND\r\n"].concat().repeat(500),
@@ -160,7 +160,7 @@ fn a_prefix_delete_waits_for_the_items_that_memcached_is_sending() {
     );
     let (status, said) = scrape::post(router.process.admin(), "/keys/delete", r#"{"prefix": "shop:"}"#);
     assert_eq!(status, 200, "{said}");
-    eventually(PATIENCE, "the router names the client", || {
+    eventually(TIMEOUT, "the router names the client", || {
         match router.process.stderr() {
             log if log.contains("slow to read") => Ok(()),
             log => Err(log),
@@ -168,7 +168,7 @@ fn a_prefix_delete_waits_for_the_items_that_memcached_is_sending() {
     });
     assert_eq!(hits(&mut router.client(), &pages), 0);
     drop(slow);
-    eventually(PATIENCE, "the items are deleted", || {
+    eventually(TIMEOUT, "the items are deleted", || {
         match hits(&mut direct, &pages) {
             0 => Ok(()),
             left => Err(format!("{left} are left")),
@@ -200,7 +200,7 @@ fn items_that_memcached_has_just_served_are_deleted_and_copied_too() {
     let copied = hits(&mut Client::connect(successor.addr()), &pages);
     assert!(copied >= 180, "{copied} of 200 are copied");
     // A read here would hide the items from the list again.
-    eventually(PATIENCE, "the items are deleted", || {
+    eventually(TIMEOUT, "the items are deleted", || {
         let deletes = Client::connect(servers[0].addr()).stat("delete_hits");
         (deletes >= 200).then_some(()).ok_or(format!("{deletes} deletes"))
     });

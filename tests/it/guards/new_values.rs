@@ -12,7 +12,7 @@ use tests::{
 
 use super::{Router, available, frame, hits, keys, read_frame, store};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const BINARY_ADD: u8 = 2;
 
 /// Two routers in front of two memcached, whose key lists wait.
@@ -58,7 +58,7 @@ impl Stalled {
         );
         assert_eq!(status, 200, "{body}");
         for router in &self.routers {
-            eventually(PATIENCE, "keys can be added", || {
+            eventually(TIMEOUT, "keys can be added", || {
                 let mut client = router.client();
                 let add = |key: &String| client.ask(&format!("add {key} 0 0 1\r\nv"));
                 let mut replies = keys("shop:probe:", 20)
@@ -76,7 +76,7 @@ impl Stalled {
     /// Lets the servers list their keys, and waits until they have deleted `old`.
     fn finish(&self, old: &[String]) {
         self.proxies.iter().for_each(|proxy| proxy.set(Fault::None));
-        eventually(PATIENCE, "the old values are gone", || {
+        eventually(TIMEOUT, "the old values are gone", || {
             let left = self
                 .servers
                 .each_ref()
@@ -93,7 +93,7 @@ impl Stalled {
 }
 
 fn until_well(router: &Router) {
-    eventually(PATIENCE, "the router is well", || match router.hearth("status") {
+    eventually(TIMEOUT, "the router is well", || match router.hearth("status") {
         (0, _) => Ok(()),
         (_, said) => Err(said),
     });

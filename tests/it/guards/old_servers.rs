@@ -12,7 +12,7 @@ use tests::{
 
 use super::{Router, available, hits, keys, node, store};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn each_release(check: impl Fn(Release) + Sync) {
     if available(Program::Memcached) {
@@ -40,7 +40,7 @@ fn a_delete_by_prefix_and_a_flush_of_own_keys_end() {
                     scrape::post(router.process.admin(), "/keys/delete", r#"{"prefix": "shop:"}"#);
                 assert_eq!(status, 200, "{body}");
             }
-            eventually(PATIENCE, "the delete ends", || {
+            eventually(TIMEOUT, "the delete ends", || {
                 assert_eq!(hits(&mut client, &old[..5]), 0, "{release:?}");
                 let metrics = scrape::metrics(router.process.admin());
                 let pending = scrape::sum(&metrics, "router_invalidations_pending", &[]);
@@ -60,7 +60,7 @@ fn an_empty_server_without_key_lists_is_replaced_without_a_wait() {
     each_release(|release| {
         let (old, new) = (OldMemcached::start_with(release, &["-X"]), node());
         let router = Router::before(old.addr(), &["--coordinator", "own"]);
-        eventually(PATIENCE, "the router is well", || match router.hearth("status") {
+        eventually(TIMEOUT, "the router is well", || match router.hearth("status") {
             (0, _) => Ok(()),
             (_, said) => Err(said),
         });

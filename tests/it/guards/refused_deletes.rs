@@ -15,7 +15,7 @@ use tests::{
 
 use super::{Router, available, hits, keys, store};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Forwards to `server`. While `refuses` is set, it misspells the commands that begin with `start`. A refused `set`
 /// closes the connection instead, which leaves a pending delete.
@@ -65,7 +65,7 @@ fn check(refused: &'static str, leave_pending_delete: impl Fn(&Router)) {
     refuses.store(true, Relaxed);
     leave_pending_delete(&router);
     let on_page = || scrape::get(router.process.admin(), "/status").1.contains("ERROR");
-    eventually(PATIENCE, "status, the page and the log have the answer", || {
+    eventually(TIMEOUT, "status, the page and the log have the answer", || {
         let ((code, said), log) = (router.hearth("status"), router.process.stderr());
         let is_named = |text: &str| {
             text.split("keeps refusing")
@@ -78,7 +78,7 @@ fn check(refused: &'static str, leave_pending_delete: impl Fn(&Router)) {
     });
     assert_eq!(hits(&mut router.client(), &old), 0);
     refuses.store(false, Relaxed);
-    eventually(PATIENCE, "the problem ends with its cause", || {
+    eventually(TIMEOUT, "the problem ends with its cause", || {
         let (code, said) = router.hearth("status");
         (code == 0 && !on_page()).then_some(()).ok_or(said)
     });

@@ -13,7 +13,7 @@ use tests::{
     scrape,
 };
 
-use super::{KEYS, PATIENCE, read, status_says, stores, until};
+use super::{KEYS, TIMEOUT, read, status_says, stores, until};
 use crate::operator::hearth;
 
 fn node(address: Option<SocketAddr>, items: &Path) -> Process {
@@ -30,14 +30,14 @@ fn node(address: Option<SocketAddr>, items: &Path) -> Process {
         "--persist",
         items.to_str().expect("the path is text"),
     ];
-    eventually(PATIENCE, "the port is free", || {
+    eventually(TIMEOUT, "the port is free", || {
         Process::try_start(Program::CacheNode, &args)
     })
 }
 
 fn stop(mut process: Process) {
     process.signal(Signal::TERM);
-    process.wait(PATIENCE);
+    process.wait(TIMEOUT);
 }
 
 fn router(server: SocketAddr, coordinator: &str) -> Process {

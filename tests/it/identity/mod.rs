@@ -11,7 +11,7 @@ use tests::{client::Client, eventually, process::Process, scrape};
 
 use crate::operator::hearth;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: usize = 100;
 
 /// Sets all keys to `value`. Returns how many were stored.
@@ -33,7 +33,7 @@ fn read(router: &Process, value: &str) -> (usize, usize) {
 
 #[track_caller]
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    eventually(PATIENCE, what, || holds().then_some(()).ok_or_else(String::new));
+    eventually(TIMEOUT, what, || holds().then_some(()).ok_or_else(String::new));
 }
 
 #[track_caller]
@@ -43,7 +43,7 @@ fn stores(router: &Process, value: &str) {
 
 #[track_caller]
 fn status_says(router: &Process, code: i32, words: &str) {
-    eventually(PATIENCE, "hearth status", || match hearth(router, "status") {
+    eventually(TIMEOUT, "hearth status", || match hearth(router, "status") {
         (found, text) if found == code && text.contains(words) => Ok(()),
         other => Err(format!("{other:?}")),
     });

@@ -89,7 +89,7 @@ fn routers_leave_a_running_machine_together_and_take_its_items_along() {
         );
         let mut second = second;
         second.signal(rustix::process::Signal::TERM);
-        second.wait(super::PATIENCE);
+        second.wait(super::TIMEOUT);
     }
 }
 
@@ -212,7 +212,7 @@ fn a_name_of_two_servers_stands_for_one_of_them_at_all_routers() {
             stores(&second, value);
             assert_eq!(read(&first, value), (KEYS, 0), "{program:?}");
             second.signal(rustix::process::Signal::TERM);
-            second.wait(super::PATIENCE);
+            second.wait(super::TIMEOUT);
         }
         assert_eq!(ips.map(|ip| has_key(ip, port)), [true, false]);
         // The first server may only be out of reach, and would then return with old values.
@@ -291,7 +291,7 @@ fn a_router_that_restarts_while_dns_is_down_keeps_its_discovered_servers() {
     let mut router = dns.router_with(&servers, &args);
     stores(&router, "kept");
     router.signal(rustix::process::Signal::TERM);
-    router.wait(super::PATIENCE);
+    router.wait(super::TIMEOUT);
     point(&mut dns, &[]);
     let router = dns.router_with(&servers, &args);
     until("the saved servers are used", || {

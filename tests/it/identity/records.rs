@@ -11,7 +11,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use super::{KEYS, PATIENCE, read, status_says, store, stores, until};
+use super::{KEYS, TIMEOUT, read, status_says, store, stores, until};
 use crate::{operator::hearth, router_tls};
 
 pub(super) fn fleet(agreement: Agreement, servers: usize, server_args: &[&str], picked: &[usize]) -> Fleet {
@@ -177,7 +177,7 @@ fn further_copies_are_made_again_after_a_release_without_copies_has_served() {
     };
     let stop = |mut router: Process| {
         router.signal(Signal::TERM);
-        router.wait(PATIENCE);
+        router.wait(TIMEOUT);
     };
     let first = router(&state, "2");
     stores(&first, "old");

@@ -10,7 +10,7 @@ use tests::{
     process::{Process, Program},
 };
 
-use super::{PATIENCE, records::fleet, stores};
+use super::{TIMEOUT, records::fleet, stores};
 
 #[test]
 fn the_first_requests_wait_for_the_start() {
@@ -21,7 +21,7 @@ fn the_first_requests_wait_for_the_start() {
     for more in [&[][..], &["--coordinator", &coordinator]].repeat(5) {
         let port = ports::unused();
         let client = thread::spawn(move || {
-            let deadline = tests::clock::now() + PATIENCE;
+            let deadline = tests::clock::now() + TIMEOUT;
             while TcpStream::connect(("127.0.0.1", port)).is_err() {
                 assert!(tests::clock::now() < deadline);
                 thread::yield_now();

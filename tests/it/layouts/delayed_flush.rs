@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tests::eventually;
 
-use super::{PATIENCE, Site, read_all};
+use super::{Site, TIMEOUT, read_all};
 
 /// A site whose second router has taken the command. A server has joined afterwards.
 fn grown_during_the_delay(route: &str) -> Site {
@@ -17,7 +17,7 @@ fn grown_during_the_delay(route: &str) -> Site {
 }
 
 fn expect_no_values(site: &Site) {
-    eventually(PATIENCE, "all servers are empty", || {
+    eventually(TIMEOUT, "all servers are empty", || {
         let held = (site.servers.iter())
             .flat_map(|server| read_all(&mut tests::client::Client::connect(server.addr())));
         match held.flatten().count() {
@@ -38,6 +38,6 @@ fn a_delayed_flush_covers_a_replica_that_joins() {
 fn another_router_ends_the_delayed_flush_of_one_that_leaves() {
     let mut site = grown_during_the_delay("PoolRoute|A");
     site.routers[1].signal(Signal::TERM);
-    site.routers[1].wait(PATIENCE);
+    site.routers[1].wait(TIMEOUT);
     expect_no_values(&site);
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tests::client::Client;
 use tests::eventually;
 
-use super::{KEYS, PATIENCE, Site, json_of, key, read_all};
+use super::{KEYS, Site, TIMEOUT, json_of, key, read_all};
 
 impl Site {
     /// Gives both routers this route, and waits until they use it.
@@ -17,7 +17,7 @@ impl Site {
             tests::files::replace(&file, config.to_string());
         }
         for router in &self.routers {
-            eventually(PATIENCE, "the router has switched", || {
+            eventually(TIMEOUT, "the router has switched", || {
                 let (change, config) = (json_of(router, "/change"), json_of(router, "/config"));
                 let has_switched = config["config"]["route"] == *route;
                 (has_switched && change["delays"] == json!([]) && change["phase"] == "steady")
@@ -41,7 +41,7 @@ fn a_pool_that_regains_keys_forgets_them_first() {
         site.switch(&route);
         let stayed = |index| (!key(index).starts_with("row1")).then(|| "new".to_owned());
         for router in [0, 1] {
-            eventually(PATIENCE, "only the keys that stayed are hits", || {
+            eventually(TIMEOUT, "only the keys that stayed are hits", || {
                 let read = read_all(&mut site.client(router));
                 assert!(read.iter().flatten().all(|value| value == "new"), "{read:?}");
                 (read == Vec::from_iter((0..KEYS).map(stayed)))
@@ -49,7 +49,7 @@ fn a_pool_that_regains_keys_forgets_them_first() {
                     .ok_or(format!("{read:?}"))
             });
         }
-        eventually(PATIENCE, "the servers are clean", || {
+        eventually(TIMEOUT, "the servers are clean", || {
             let held = site
                 .servers
                 .iter()
@@ -69,7 +69,7 @@ fn mcrouters_replicas_become_a_replicated_pool_without_losing_hits() {
     site.store_all(0, "kept");
     site.switch(&json!("ReplicatedPoolRoute|A"));
     for router in [0, 1] {
-        eventually(PATIENCE / 4, "no hit is lost", || {
+        eventually(TIMEOUT / 4, "no hit is lost", || {
             let read = read_all(&mut site.client(router));
             (read == vec![Some("kept".to_owned()); KEYS])
                 .then_some(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use tests::{clock, eventually};
 
-use super::{KEYS, PATIENCE, Site, json_of, read_all};
+use super::{KEYS, Site, TIMEOUT, json_of, read_all};
 
 fn site(more: &[&str]) -> Site {
     let route = json!({"type": "FailoverWithExptimeRoute", "normal": "PoolRoute|A", "failover": "PoolRoute|B",
@@ -19,7 +19,7 @@ fn the_values_of_a_router_that_has_crashed_do_not_return_in_the_next_outage() {
     let mut site = site(&[]);
     site.hang(|| {
         // A set that times out only deletes its key. The next ones go to the failover pool.
-        eventually(PATIENCE, "the failover pool has the values", || {
+        eventually(TIMEOUT, "the failover pool has the values", || {
             site.store_all(1, "old");
             let read = read_all(&mut site.client(0));
             (read == vec![Some("old".to_owned()); KEYS])
@@ -44,12 +44,12 @@ fn a_server_stays_down_until_its_first_probe() {
     assert!(is_up(&site));
     let (address, before) = (site.servers[1].addr(), clock::now());
     site.servers[1].kill();
-    eventually(PATIENCE, "the server is marked down", || {
+    eventually(TIMEOUT, "the server is marked down", || {
         read_all(&mut site.client(0));
         (!is_up(&site)).then_some(()).ok_or_else(|| "it is up".to_owned())
     });
     site.servers[1] = tests::process::Process::restart_node(address);
-    eventually(PATIENCE, "the server is used again", || {
+    eventually(TIMEOUT, "the server is used again", || {
         is_up(&site).then_some(()).ok_or_else(|| "it is down".to_owned())
     });
     assert!(clock::now() - before >= FIRST_PROBE);

@@ -18,7 +18,7 @@ use tests::{
     scrape, settle,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two routers with one coordinator. The pool `A` has the servers `a0` and `a1`, and the pool `B` has `b0`.
 struct Site {
@@ -108,7 +108,7 @@ impl Site {
     }
 
     fn store_all(&self, router: usize, value: &str) {
-        eventually(PATIENCE, "all keys are stored", || {
+        eventually(TIMEOUT, "all keys are stored", || {
             let replies = send_all(&mut self.client(router), |index| set(index, value));
             (replies == ["STORED"; KEYS])
                 .then_some(())

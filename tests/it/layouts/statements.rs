@@ -110,7 +110,7 @@ fn a_pool_does_not_change_at_one_router_while_it_waits_for_its_record() {
     let config = std::fs::read_to_string(&file).expect("the file");
     let uses_both = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#;
     tests::files::replace(&file, config.replace(r#""PoolRoute|A""#, uses_both));
-    tests::eventually(super::PATIENCE, "the routes wait for the first router", || {
+    tests::eventually(super::TIMEOUT, "the routes wait for the first router", || {
         let change = json_of(&site.routers[1], "/change");
         let waits = change["delays"][0]["code"] == "configuration_differs";
         waits.then_some(()).ok_or(change.to_string())
@@ -131,7 +131,7 @@ fn third_router(site: &Site, route: &str, options: &[&str], why: &str) -> Proces
     let args = ["-t", "1", "-c", &config, "--state", &state];
     let third = Process::start(Program::Router, &[&args, options].concat());
     for router in [&site.routers[0], &third] {
-        tests::eventually(super::PATIENCE, "the router says no", || {
+        tests::eventually(super::TIMEOUT, "the router says no", || {
             match &reasons(router)[..] {
                 [(promise, said)] if promise == "fresh" && said.contains(why) => Ok(()),
                 said => Err(format!("{said:?}")),
@@ -146,7 +146,7 @@ fn routers_without_a_common_coordinator_say_no_as_a_note() {
     let looks_often = ["--rollout-time", "2s"];
     let site = Site::start(&json!("PoolRoute|A"), &looks_often);
     let third = third_router(&site, "PoolRoute|A", &looks_often, "without a common coordinator");
-    tests::eventually(super::PATIENCE, "status has the note, and no problem", || {
+    tests::eventually(super::TIMEOUT, "status has the note, and no problem", || {
         let (code, said) = crate::operator::hearth(&third, "status");
         (code == 0 && said.contains("fresh: no, because the router"))
             .then_some(())

@@ -5,7 +5,7 @@ use std::{sync::Mutex, thread};
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::{KEYS, PATIENCE, Site, json_of, key, read_all, reasons, send_all, set};
+use super::{KEYS, Site, TIMEOUT, json_of, key, read_all, reasons, send_all, set};
 
 /// The layouts mostly wait, so several run side by side.
 const AT_ONCE: usize = 10;
@@ -139,7 +139,7 @@ impl Witness {
         let before = self.read(site, &format!("before {words}"));
         site.change(words);
         for router in &site.routers {
-            eventually(PATIENCE, "each router has the new list", || {
+            eventually(TIMEOUT, "each router has the new list", || {
                 let pool = &json_of(router, "/topology")["pools"][0];
                 let listed = pool["servers"].as_array().expect("servers").iter();
                 let addresses = Vec::from_iter(listed.filter_map(|server| server["address"].as_str()));
@@ -147,7 +147,7 @@ impl Witness {
             });
         }
         // A router that the machine has stalled reads nothing for a moment. A lost key would stay a miss.
-        eventually(PATIENCE / 4, "no hit is lost", || {
+        eventually(TIMEOUT / 4, "no hit is lost", || {
             let after = self.read(site, &format!("after {words}"));
             let lost = (0..KEYS).filter(|index| self.is_warm && before[*index] && !after[*index]);
             match lost.count() {

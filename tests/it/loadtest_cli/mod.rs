@@ -155,7 +155,7 @@ fn number(outcome: &Value, pointer: &str) -> u64 {
         .unwrap_or_else(|| panic!("no {pointer} in run.json"))
 }
 
-/// Runs the smoke scenario with such patience that no request fails on a busy machine.
+/// Runs the smoke scenario with such timeout that no request fails on a busy machine.
 fn run_smoke(out: &Path, more: &[&str]) -> (Option<i32>, String, String) {
     let args = [
         "run",

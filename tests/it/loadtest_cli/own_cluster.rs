@@ -20,7 +20,7 @@ use tests::{
 
 use super::{number, outcome, run_folder};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// After this many gets, each of the 400 keys has been read.
 const ALL_KEYS_GETS: u64 = 5_000;
 
@@ -62,7 +62,7 @@ impl Cluster {
 
     /// Waits until the router has asked the servers why the first reads missed.
     fn wait_for_reasons(&self) {
-        eventually(PATIENCE, "the router has reasons", || {
+        eventually(TIMEOUT, "the router has reasons", || {
             let answer = scrape::get(self.router.admin(), "/cluster/misses").1;
             let misses: Value = serde_json::from_str(&answer).expect("JSON");
             if misses["sentence"].is_string() {
@@ -78,7 +78,7 @@ impl Cluster {
         // In steps, so that a slow machine only has to make progress.
         let first = gets();
         for wanted in (1..=10).map(|step| first + step * ALL_KEYS_GETS / 10) {
-            eventually(PATIENCE, "more keys are read", || match gets() {
+            eventually(TIMEOUT, "more keys are read", || match gets() {
                 gets if gets >= wanted => Ok(()),
                 gets => Err(gets.to_string()),
             });
@@ -132,7 +132,7 @@ impl Run {
     }
 
     fn wait_for(&self, words: &str) {
-        eventually(PATIENCE, words, || {
+        eventually(TIMEOUT, words, || {
             let log = fs::read_to_string(self.folder.path().join("log")).expect("the log");
             if log.contains(words) { Ok(()) } else { Err(log) }
         });
@@ -253,7 +253,7 @@ fn a_server_that_is_down_from_the_start_is_named() {
     let mut cluster = Cluster::start("30s");
     cluster.servers[1].kill();
     let mut client = Client::behind_router(cluster.router.addr());
-    eventually(PATIENCE, "the router has marked n1", || {
+    eventually(TIMEOUT, "the router has marked n1", || {
         for key in 0..20 {
             client.ask(&format!("get k{key}"));
         }

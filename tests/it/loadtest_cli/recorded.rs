@@ -22,7 +22,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The gets that the client sends at a time.
 const BATCH: usize = 20;
 
@@ -85,7 +85,7 @@ impl Twin {
         let change = json!({"servers": Vec::from_iter(list.split(',')), "how": "cold", "force": true});
         let (status, answer) = scrape::post(self.router.admin(), "/topology", &change.to_string());
         assert!([200, 202].contains(&status), "{answer}");
-        eventually(PATIENCE, "the server has left", || {
+        eventually(TIMEOUT, "the server has left", || {
             match scrape::get(self.router.admin(), "/topology").1 {
                 topology if topology.contains("n3") => Err(topology),
                 _ => Ok(()),
@@ -107,7 +107,7 @@ impl Twin {
         let recorder = Recorder(command.stdout(Stdio::null()).spawn().expect("loadtest starts"));
         for server in &self.servers {
             let mut client = Client::connect(server.addr());
-            eventually(PATIENCE, "the server is watched", || {
+            eventually(TIMEOUT, "the server is watched", || {
                 match client.stat("log_watchers") {
                     0 => Err("no watcher".to_owned()),
                     _ => Ok(()),

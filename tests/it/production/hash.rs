@@ -19,7 +19,7 @@ use tests::{
 
 use super::{path, status_says};
 use crate::operator::hearth;
-use crate::operator_mistakes::{PATIENCE, nodes};
+use crate::operator_mistakes::{TIMEOUT, nodes};
 
 const KEYS: usize = 200;
 /// Prints how many of the keys pymemcache finds at the servers in its arguments.
@@ -34,7 +34,7 @@ struct Site {
 
 impl Site {
     fn ask<T>(&mut self, request: impl Fn(&mut Client) -> std::io::Result<T>) -> T {
-        eventually(PATIENCE, "a router answers", || {
+        eventually(TIMEOUT, "a router answers", || {
             if let Some(Ok(reply)) = self.connection.as_mut().map(&request) {
                 return Ok(reply);
             }
@@ -114,14 +114,14 @@ fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value()
         let stops = Stops(&is_over);
         let await_traffic = || {
             let due = rounds.load(Relaxed) + 2;
-            eventually(PATIENCE, "a round of traffic", || {
+            eventually(TIMEOUT, "a round of traffic", || {
                 assert!(!traffic.is_finished(), "the traffic has failed");
                 (rounds.load(Relaxed) >= due).then_some(()).ok_or(String::new())
             });
         };
         await_traffic();
         second.signal(Signal::TERM);
-        second.wait(PATIENCE);
+        second.wait(TIMEOUT);
         let _alone = take_over("");
         await_traffic();
         let alone = take_over("--hash pymemcache");

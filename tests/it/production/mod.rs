@@ -14,13 +14,13 @@ use tests::{
 };
 
 use crate::operator::hearth;
-use crate::operator_mistakes::{PATIENCE, change, nodes, router};
+use crate::operator_mistakes::{TIMEOUT, change, nodes, router};
 use crate::rejoining_servers::{KEYS, read, write};
 
 /// Waits until `hearth status` exits with `code`, and says `words`. Returns all that it says.
 #[track_caller]
 pub(crate) fn status_says(router: &Process, code: i32, words: &str) -> String {
-    eventually(PATIENCE, words, || match hearth(router, "status") {
+    eventually(TIMEOUT, words, || match hearth(router, "status") {
         (found, said) if found == code && said.contains(words) => Ok(said),
         (found, said) => Err(format!("{found}: {said}")),
     })
@@ -161,7 +161,7 @@ fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equa
         let (code, said) = hearth(&first, &format!("{command} --yes"));
         assert_eq!(code, 0, "{command}: {said}");
     }
-    eventually(PATIENCE, "only the first router differs", || {
+    eventually(TIMEOUT, "only the first router differs", || {
         let said = status_says(&first, 0, &port(&first));
         if said.contains(&port(&second)) {
             Err(said)
@@ -200,7 +200,7 @@ fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its
     for (extra, server) in [(None, 0), (Some(2), 2)] {
         configure(extra);
         for router in [&first, &second] {
-            eventually(PATIENCE, "the key is stored at its new server", || {
+            eventually(TIMEOUT, "the key is stored at its new server", || {
                 let reply = Client::connect(router.addr()).try_set(&format!("x:{}", router.pid()), 0, b"v");
                 let found = Client::behind_router(servers[server].addr()).get(&format!("x:{}", router.pid()));
                 found.map(drop).ok_or(format!("{reply:?}: {}", change(router)))

@@ -13,7 +13,7 @@ use tests::{
 };
 
 use super::{
-    PATIENCE, fill, held, keys, manuals_file, manuals_file_for_purges, metric, node, router_at, until,
+    TIMEOUT, fill, held, keys, manuals_file, manuals_file_for_purges, metric, node, router_at, until,
 };
 use crate::operator::hearth;
 
@@ -154,7 +154,7 @@ fn deletes_outlast_a_broken_link_a_stop_and_a_kill_and_any_router_takes_them() {
         let mut router = east.routers.remove(1);
         delete(&router, keys);
         router.signal(signal);
-        router.wait(PATIENCE);
+        router.wait(TIMEOUT);
         east.routers.push(east.router(router.addr()));
     }
     assert_eq!((east.sum(PENDING), west.held(&all)), (60.0, 120));

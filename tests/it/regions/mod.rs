@@ -14,7 +14,7 @@ use tests::{
     scrape,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration with these words on the manual's page.
 fn manuals_block(words: &str) -> Value {
@@ -80,7 +80,7 @@ fn router_at(address: SocketAddr, file: &Value, args: &[&str]) -> Process {
 
 #[track_caller]
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    eventually(PATIENCE, what, || is_so().then_some(()).ok_or_else(String::new));
+    eventually(TIMEOUT, what, || is_so().then_some(()).ok_or_else(String::new));
 }
 
 fn metric(router: &Process, name: &str) -> f64 {

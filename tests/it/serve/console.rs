@@ -10,7 +10,7 @@ use tests::client::Client;
 use tests::prometheus::Prometheus;
 use tests::{eventually, scrape};
 
-use super::site::{KEYS, PATIENCE, Site};
+use super::site::{KEYS, Site, TIMEOUT};
 use crate::dashboards::{all_answered, dashboards, questions, reread_many_keys};
 
 fn admin(site: &Site, at: u8) -> SocketAddr {
@@ -77,7 +77,7 @@ fn the_past_outlasts_the_crash_of_the_coordinator_and_the_events_tell_what_clien
         (site.client(3), keys("key", 20)),
     ];
     while_reading(readers, || {
-        let past = eventually(PATIENCE, "two steps have both clients", || {
+        let past = eventually(TIMEOUT, "two steps have both clients", || {
             let chart = chart(&site, 3);
             let both = chart
                 .iter()
@@ -96,7 +96,7 @@ fn the_past_outlasts_the_crash_of_the_coordinator_and_the_events_tell_what_clien
                 .ok_or(format!("{past:?} became {chart:?}"))
         };
         site.crash(2);
-        eventually(PATIENCE, "a step without web2 is marked", || {
+        eventually(TIMEOUT, "a step without web2 is marked", || {
             let (chart, last) = (chart(&site, 3), past[past.len() - 1].0);
             let mut later = chart
                 .iter()
@@ -106,7 +106,7 @@ fn the_past_outlasts_the_crash_of_the_coordinator_and_the_events_tell_what_clien
             later.peek().map(drop).ok_or(format!("{chart:?}"))
         });
         has_past(&site, 3).expect("the past stays");
-        eventually(PATIENCE, "the takeover is an event", || {
+        eventually(TIMEOUT, "the takeover is an event", || {
             let events = json(&site, 3, "/cluster/misses")["events"].to_string();
             let is_there = events.contains("took over as coordinator from web2");
             is_there.then_some(()).ok_or(events)
@@ -128,7 +128,7 @@ fn the_past_outlasts_the_crash_of_the_coordinator_and_the_events_tell_what_clien
         site.boot(&[(2, "")]);
         site.has_servers("web2=2 web3=3 web4=4");
         has_past(&site, 3).expect("the past stays");
-        eventually(PATIENCE, "web2 has its past again", || has_past(&site, 2));
+        eventually(TIMEOUT, "web2 has its past again", || has_past(&site, 2));
     });
     let log = site.running[&3].stderr();
     let up = log
@@ -183,7 +183,7 @@ fn prometheus_needs_one_target_for_each_machine_and_finds_nothing_wrong_with_a_b
             questions(&name, &dashboard)
         });
         all_answered(&prometheus, asked.collect());
-        eventually(PATIENCE, "the load is uneven, and fair", || {
+        eventually(TIMEOUT, "the load is uneven, and fair", || {
             let uneven =
                 prometheus.query("max(server:router_gets:rate1m) / avg(server:router_gets:rate1m)")?;
             let skew = prometheus.query("cluster:memcached_gets:max_over_mean")?;

@@ -9,7 +9,7 @@ use tests::network::Network;
 use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
-use super::site::{KEYS, PATIENCE, Site, has_server_at, hits, run, start, stop, store, words};
+use super::site::{KEYS, Site, TIMEOUT, has_server_at, hits, run, start, stop, store, words};
 use crate::manual::root;
 
 /// Removes the directory in /dev/shm that a member has logged.
@@ -44,7 +44,7 @@ fn a_machine_alone_needs_nothing_keeps_its_items_and_is_emptied_when_it_joins() 
         log.lines().take(3).any(|line| line.contains("TTL jitter is on")),
         "{log}"
     );
-    eventually(PATIENCE, "all is well", || {
+    eventually(TIMEOUT, "all is well", || {
         let (code, said) = run(&words(&format!("status --router {admin}")));
         let is_well = code == 0 && said.contains("one machine") && said.ends_with("All is well.");
         is_well.then_some(()).ok_or(said)
@@ -125,7 +125,7 @@ fn members_find_their_addresses_and_name_a_closed_port() {
         machines[number - 1].on(|| start(&words(&line)))
     };
     let status_says = |number: usize, code: i32, expected: &str| {
-        eventually(PATIENCE, expected, || {
+        eventually(TIMEOUT, expected, || {
             match machines[number - 1].on(|| run(&words("status"))) {
                 (found, said) if found == code && said.contains(expected) => Ok(()),
                 (found, said) => Err(format!("{found}: {said}")),
@@ -147,7 +147,7 @@ fn members_find_their_addresses_and_name_a_closed_port() {
     machines[0].run(&format!("ip rule del {firewall}"));
     let web2_is_at = |address: &str| {
         status_says(1, 0, "web2 up");
-        eventually(PATIENCE, address, || {
+        eventually(TIMEOUT, address, || {
             let (code, said) = machines[0].on(|| run(&words("status --json")));
             (code == 0 && has_server_at(&said, "web2", address))
                 .then_some(())

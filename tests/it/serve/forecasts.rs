@@ -6,7 +6,7 @@ use serde_json::Value;
 use tests::client::Client;
 use tests::{eventually, scrape};
 
-use super::site::{PATIENCE, Site, run, words};
+use super::site::{Site, TIMEOUT, run, words};
 use crate::manual::root;
 
 /// Three servers of 2 MiB hold about two thirds of these keys.
@@ -61,7 +61,7 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
     application.hit_rate(3_000);
     let counted = application.hit_rate(4_000);
     // The first fill leaves the figures after a while.
-    eventually(PATIENCE, "the estimate is that of the clients", || {
+    eventually(TIMEOUT, "the estimate is that of the clients", || {
         application.hit_rate(500);
         let status = scrape::get(site.admin(2).parse().expect("an address"), "/status").1;
         let memory = serde_json::from_str::<Value>(&status).expect("JSON")["pools"][0]["memory"].take();

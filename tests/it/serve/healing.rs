@@ -8,7 +8,7 @@ use tests::client::Client;
 use tests::network::Network;
 use tests::{eventually, scrape};
 
-use super::site::{KEYS, PATIENCE, Site, hits, run, start, store, words};
+use super::site::{KEYS, Site, TIMEOUT, hits, run, start, store, words};
 
 fn role(site: &Site, at: u8) -> Value {
     serde_json::from_str(&scrape::get(site.running[&at].admin(), "/coordinator").1).expect("JSON")
@@ -20,7 +20,7 @@ fn a_majority_replaces_a_dead_coordinator_and_its_machine_is_one_problem() {
     site.crash(2);
     for expected in ["web2", "coordinator on web3"] {
         // At the moment of a takeover, the routers report that they have yet to reach the new coordinator.
-        eventually(PATIENCE, "there is one problem", || {
+        eventually(TIMEOUT, "there is one problem", || {
             let said = site.status_says(
                 4,
                 1,
@@ -55,7 +55,7 @@ fn a_sole_survivor_serves_only_by_order_and_until_another_member_answers() {
     assert!(said.contains("stale values"), "{said}");
     for _ in 0..2 {
         site.status_says(2, 1, &["by an operator's order"]);
-        eventually(PATIENCE, "it serves its replicas", || {
+        eventually(TIMEOUT, "it serves its replicas", || {
             Some(hits(&mut site.client(2), "1"))
                 .filter(|hits| *hits > KEYS / 2)
                 .ok_or_else(|| "it misses".to_owned())
@@ -87,13 +87,13 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
     assert_eq!(code, 0, "{said}");
     let client = |place: usize| machines[place].on(|| Client::behind_router(([127, 0, 0, 1], 11211).into()));
     let status_says = |place: usize, expected: &str| {
-        eventually(PATIENCE, expected, || {
+        eventually(TIMEOUT, expected, || {
             let (_, said) = machines[place].on(|| run(&words("status")));
             said.contains(expected).then_some(()).ok_or(said)
         });
     };
     let store_at = |place: usize, value: &str| {
-        eventually(PATIENCE, "the majority stores all keys", || {
+        eventually(TIMEOUT, "the majority stores all keys", || {
             let mut client = client(place);
             let mut replies = (0..KEYS).map(|key| {
                 client
@@ -112,7 +112,7 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
     assert_eq!(hits(&mut client(0), "1"), 0);
 
     network.stretch(&machines[0], Duration::ZERO);
-    eventually(PATIENCE, "it serves the new values", || {
+    eventually(TIMEOUT, "it serves the new values", || {
         Some(hits(&mut client(0), "2"))
             .filter(|hits| *hits == KEYS)
             .ok_or_else(|| "it misses".to_owned())
@@ -132,7 +132,7 @@ fn an_isolated_coordinator_returns_no_value_that_the_majority_has_replaced() {
 fn a_stored_value_can_be_read_although_a_dead_router_has_closed_a_server() {
     let mut site = Site::warm(&[2, 3, 4]);
     site.stop(&[3]);
-    eventually(PATIENCE, "web2 closes the server of web3", || {
+    eventually(TIMEOUT, "web2 closes the server of web3", || {
         site.store(2, "2");
         let (_, metrics) = scrape::get(site.running[&4].admin(), "/metrics");
         let is_closed = |line: &str| {

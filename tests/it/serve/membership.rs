@@ -89,7 +89,7 @@ fn a_machine_takes_its_place_again_after_a_crash_a_new_address_and_a_reinstall()
     // It is the coordinator.
     site.shut_down(2);
     // No request has to find that out by a timeout.
-    tests::eventually(super::site::PATIENCE, "the server is marked down", || {
+    tests::eventually(super::site::TIMEOUT, "the server is marked down", || {
         let (_, servers) = scrape::get(site.running[&3].admin(), "/servers");
         servers.contains("hard_tko").then_some(()).ok_or(servers)
     });
@@ -145,7 +145,7 @@ fn removed_machines_stay_out_and_the_first_ones_may_all_retire() {
     site.shut_down(2);
     site.has_servers("web3=3 web4=4 web5=5");
     site.boot(&[(2, "")]);
-    tests::eventually(super::site::PATIENCE, "it stays out", || {
+    tests::eventually(super::site::TIMEOUT, "it stays out", || {
         let log = site.running[&2].stderr();
         log.contains("member_removed").then_some(()).ok_or(log)
     });

@@ -10,7 +10,7 @@ use tests::network::Network;
 use tests::prometheus::ops;
 use tests::{eventually, ports};
 
-use super::site::{KEYS, PATIENCE, Site, has_server_at, hits, run, start, stop, store, words};
+use super::site::{KEYS, Site, TIMEOUT, has_server_at, hits, run, start, stop, store, words};
 use crate::records::copy_folder;
 
 #[test]
@@ -128,7 +128,7 @@ fn a_member_that_boots_before_its_vpn_opens_no_server_at_its_public_address() {
         machines[place].on(|| start(&words(&line)))
     };
     let status_says = |expected: &str| {
-        eventually(PATIENCE, expected, || {
+        eventually(TIMEOUT, expected, || {
             let (_, said) = machines[1].on(|| run(&words("status")));
             said.contains(expected).then_some(()).ok_or(said)
         });
@@ -152,7 +152,7 @@ fn a_member_that_boots_before_its_vpn_opens_no_server_at_its_public_address() {
             .is_err()
     );
     machines[1].run("ip address add 10.0.0.2/24 dev eth0");
-    eventually(PATIENCE, "the server has its former address", || {
+    eventually(TIMEOUT, "the server has its former address", || {
         let (_, said) = machines[1].on(|| run(&words("status --json")));
         has_server_at(&said, "web1", "10.0.0.2:11212")
             .then_some(())

@@ -6,13 +6,13 @@ use std::os::unix::net::UnixDatagram;
 
 use tests::process::{Process, Program};
 
-use super::site::{KEYS, PATIENCE, Site, hits, run, stop, store};
+use super::site::{KEYS, Site, TIMEOUT, hits, run, stop, store};
 
 #[test]
 fn the_service_manager_gets_the_client_sockets_and_clients_can_connect_while_the_member_is_stopped() {
     let site = Site::new(&[2]);
     let manager = UnixDatagram::bind(site.path("notify")).expect("a socket");
-    manager.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    manager.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let line = site.line(2, "");
     let line = Vec::from_iter(line.iter().map(String::as_str));
     let member = Process::start_with_env(Program::Hearth, &line, &[("NOTIFY_SOCKET", &site.path("notify"))]);

@@ -14,7 +14,7 @@ use tests::client::Client;
 use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) const KEYS: usize = 200;
 
 /// Runs a command of `hearth`. Returns its exit code, and all its output in one line.
@@ -50,7 +50,7 @@ pub(super) fn start(words: &[String]) -> Process {
 
 pub(super) fn stop(mut member: Process) {
     member.signal(Signal::TERM);
-    assert!(member.wait(PATIENCE).success(), "{}", member.stderr());
+    assert!(member.wait(TIMEOUT).success(), "{}", member.stderr());
 }
 
 pub(super) fn store(client: &mut Client, value: &str) {
@@ -190,7 +190,7 @@ impl Site {
             .for_each(|number| self.running[number].signal(Signal::TERM));
         for number in numbers {
             let mut member = self.running.remove(number).expect("it runs");
-            assert!(member.wait(PATIENCE).success(), "{}", member.stderr());
+            assert!(member.wait(TIMEOUT).success(), "{}", member.stderr());
         }
     }
 
@@ -223,7 +223,7 @@ impl Site {
     /// Waits until `hearth status` exits with `code`, and says all `words`.
     #[track_caller]
     pub(super) fn status_says(&self, at: u8, code: i32, words: &[&str]) -> String {
-        eventually(PATIENCE, &words.join(", "), || {
+        eventually(TIMEOUT, &words.join(", "), || {
             match run(&self.command(at, "status")) {
                 (found, said) if found == code && words.iter().all(|it| said.contains(it)) => Ok(said),
                 (found, said) => Err(format!("{found}: {said}")),
@@ -235,7 +235,7 @@ impl Site {
     #[track_caller]
     pub(super) fn has_servers(&self, expected: &str) {
         for at in self.running.keys() {
-            eventually(PATIENCE, &format!("machine {at} has {expected}"), || {
+            eventually(TIMEOUT, &format!("machine {at} has {expected}"), || {
                 let (code, said) = run(&self.command(*at, "status --json"));
                 let status: Value = serde_json::from_str(&said).unwrap_or_default();
                 let servers = status["pools"][0]["servers"].as_array().into_iter().flatten();

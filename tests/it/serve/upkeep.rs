@@ -9,7 +9,7 @@ use tests::client::Client;
 use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
-use super::site::{PATIENCE, Site, run, start, stop, store, words};
+use super::site::{Site, TIMEOUT, run, start, stop, store, words};
 use crate::manual::root;
 
 #[test]
@@ -45,12 +45,12 @@ fn a_server_names_a_full_file_system_and_grows_again_when_it_has_room() {
     let server = Killed(command.stderr(log).spawn().expect("it starts"));
     let address = format!("127.0.0.1:{port}");
     let logs = |words: &str| {
-        eventually(PATIENCE, words, || {
+        eventually(TIMEOUT, words, || {
             let log = fs::read_to_string(site.path("log")).expect("the log");
             log.contains(words).then_some(()).ok_or(log)
         });
     };
-    eventually(PATIENCE, "the server listens", || {
+    eventually(TIMEOUT, "the server listens", || {
         std::net::TcpStream::connect(&address).map_err(|error| error.to_string())
     });
     let router = Process::start(Program::Router, &["--sharded", &format!("a={address}")]);
@@ -155,14 +155,14 @@ fn the_manuals_rolling_reboot_loses_no_key() {
     playbook.env("HEARTH", Program::Hearth.locate().expect("built"));
     let mut playbook = Killed(playbook.spawn().expect("it starts"));
     for number in 1..=3 {
-        eventually(PATIENCE, "the script reboots the next machine", || {
+        eventually(TIMEOUT, "the script reboots the next machine", || {
             fs::remove_file(file(number, "reboot")).map_err(|error| error.to_string())
         });
         site.shut_down(number);
         fs::write(file(number, "boot"), "second").expect("written");
         site.boot(&[(number, "")]);
     }
-    let status = eventually(PATIENCE, "the script ends", || {
+    let status = eventually(TIMEOUT, "the script ends", || {
         playbook
             .0
             .try_wait()
@@ -259,7 +259,7 @@ fn a_full_disk_is_reported_and_its_reserve_takes_the_pending_deletes() {
         .args(site.line(2, ""));
     let member = Killed(command.spawn().expect("it starts"));
     site.boot(&[(3, "")]);
-    eventually(PATIENCE, "both members run", || {
+    eventually(TIMEOUT, "both members run", || {
         let (code, said) = run(&site.command(3, "init"));
         (code == 0).then_some(()).ok_or(said)
     });

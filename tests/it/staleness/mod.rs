@@ -40,7 +40,7 @@ const KEYS_PER_WRITER: usize = 40;
 /// How long faults are injected.
 const SCHEDULE: Duration = Duration::from_secs(8);
 /// The clients' reply timeout, which is longer than any injected fault.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time limit for the cluster to recover, on a machine that is busy with other tests.
 const MENDED_WITHIN: Duration = Duration::from_secs(90);
 /// How long to wait before posting a server list again if the routers have not adopted it.
@@ -205,7 +205,7 @@ impl<'r> Clients<'r> {
         // Reconnect occasionally, so that connections reach all of a router's threads.
         if self.open[router].is_none() || self.rng.random_ratio(1, 200) {
             let addr = self.run.routers.lock().expect("no holder panics")[router]?;
-            self.open[router] = Client::try_connect(addr, PATIENCE).ok();
+            self.open[router] = Client::try_connect(addr, TIMEOUT).ok();
         }
         let answer = ask(self.open[router].as_mut()?);
         if answer.is_err() {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tests::eventually;
 
 use super::name_server::{A, NameServer, SRV, Transport, Zone, edns, labels, with_length};
-use super::{FEW, MANY, PATIENCE, expect_whole_lists, is_inside};
+use super::{FEW, MANY, TIMEOUT, expect_whole_lists, is_inside};
 
 const ZONE: Zone = &[
     ("two.service.consul", &[1, 2]),
@@ -48,7 +48,7 @@ impl Consul {
                 .expect("consul is on the PATH"),
         );
         for (name, numbers) in ZONE {
-            eventually(PATIENCE, name, || {
+            eventually(TIMEOUT, name, || {
                 let found = ask(REAL, name, A, None, Transport::Tcp).map_err(|error| error.to_string())?;
                 let is_whole = found.records.len() == numbers.len();
                 is_whole.then_some(()).ok_or(format!("{found:?}"))
@@ -83,14 +83,14 @@ fn ask(ip: &str, name: &str, kind: u8, offered: Option<u16>, transport: Transpor
     let length = match transport {
         Transport::Udp => {
             let socket = UdpSocket::bind("127.0.0.1:0")?;
-            socket.set_read_timeout(Some(PATIENCE))?;
+            socket.set_read_timeout(Some(TIMEOUT))?;
             socket.connect((ip, 53))?;
             socket.send(&query)?;
             socket.recv(&mut packet)?
         }
         Transport::Tcp => {
             let (mut stream, mut length) = (TcpStream::connect((ip, 53))?, [0; 2]);
-            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(&with_length(&query))?;
             stream.read_exact(&mut length)?;
             let length = usize::from(u16::from_be_bytes(length));

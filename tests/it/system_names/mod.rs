@@ -16,7 +16,7 @@ use tests::{
 
 use name_server::{NameServer, Zone};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Names the folder of the test's files, in the process that runs inside the namespaces.
 const INSIDE: &str = "HEARTH_TEST_ETC";
 const ENTER: &str = r#"ip link set lo up
@@ -80,7 +80,7 @@ fn is_inside(hosts: &str, resolv: &str) -> bool {
 #[track_caller]
 fn expect_name(router: &Process, name: &str, field: &str, holds: impl Fn(&[Value]) -> bool) {
     let name = name.split_once('+').map_or(name, |(_source, name)| name);
-    eventually(PATIENCE, name, || {
+    eventually(TIMEOUT, name, || {
         let page: Value = serde_json::from_str(&scrape::get(router.admin(), "/names").1).expect("JSON");
         let mut names = page["names"].as_array().into_iter().flatten();
         let found = names

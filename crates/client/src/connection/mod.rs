@@ -31,7 +31,7 @@ pub struct Connection<S = TcpStream> {
     input: BytesMut,
     pipeline: Pipeline<ReplyFormat, ()>,
     /// The timeout for each read and write.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// A complete reply of a server to one request.
@@ -61,23 +61,23 @@ fn violation(what: &str) -> io::Error {
 
 impl Connection {
     /// Connects over TCP. The timeout `patience` applies to connecting and to later reads and writes.
-    pub async fn open(address: impl ToSocketAddrs, patience: Duration) -> io::Result<Self> {
-        let stream = timeout(patience, TcpStream::connect(address)).await??;
+    pub async fn open(address: impl ToSocketAddrs, time_limit: Duration) -> io::Result<Self> {
+        let stream = timeout(time_limit, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        Ok(Self::over(stream, patience))
+        Ok(Self::over(stream, time_limit))
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Wraps an open `stream`. `patience` is the timeout for each read and write.
     #[must_use]
-    pub fn over(stream: S, patience: Duration) -> Self {
+    pub fn over(stream: S, timeout: Duration) -> Self {
         Self {
             stream,
             out: BytesMut::new(),
             input: BytesMut::new(),
             pipeline: Pipeline::new(ResponseDecoder::REPLY_LEN_BYTES),
-            patience,
+            timeout,
         }
     }
 
@@ -237,14 +237,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 self.stream.write_all_buf(&mut self.out).await?;
                 self.stream.flush().await
             };
-            timeout(self.patience, send).await??;
+            timeout(self.timeout, send).await??;
         }
         Ok(())
     }
 
     async fn read(&mut self) -> io::Result<()> {
         self.input.reserve(READ_BYTES);
-        match timeout(self.patience, self.stream.read_buf(&mut self.input)).await?? {
+        match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await?? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }

@@ -9,15 +9,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use super::Connection;
 use crate::ReplyKind;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connects to a fake server that expects each request in `said` and sends the paired reply. After that the
 /// server stays silent.
 fn before(said: &'static [(&'static str, &'static str)]) -> Connection<DuplexStream> {
-    patient(PATIENCE, said)
+    patient(TIMEOUT, said)
 }
 
-fn patient(patience: Duration, said: &'static [(&'static str, &'static str)]) -> Connection<DuplexStream> {
+fn patient(timeout: Duration, said: &'static [(&'static str, &'static str)]) -> Connection<DuplexStream> {
     let (ours, mut theirs) = duplex(1 << 16);
     tokio::spawn(async move {
         for (request, answer) in said {
@@ -28,7 +28,7 @@ fn patient(patience: Duration, said: &'static [(&'static str, &'static str)]) ->
         }
         std::future::pending::<io::Result<()>>().await
     });
-    Connection::over(ours, patience)
+    Connection::over(ours, timeout)
 }
 
 #[tokio::test]

@@ -61,18 +61,18 @@ impl Api {
         answer
     }
 
-    /// Sends a write. It has more patience if the last one was slow.
+    /// Sends a write. It has more timeout if the last one was slow.
     pub(super) async fn write(&self, method: &str, path: &str, body: &str) -> Result<Answer, StoreError> {
-        let patience = (self.write_time() * 3).clamp(REPLY_TIMEOUT, PROMPT_MAX);
+        let timeout = (self.write_time() * 3).clamp(REPLY_TIMEOUT, PROMPT_MAX);
         let question = Question {
             method,
-            patience,
+            patience: timeout,
             ..Question::new(path, Some(body))
         };
         let sent = clock::now();
         let answer = self.respond(question).await.map(|response| response.answer);
         let took = clock::now() - sent;
-        if took >= patience || answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
+        if took >= timeout || answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
             *self.write_time.lock() = took;
         }
         answer

@@ -453,7 +453,7 @@ impl Exchange {
         &mut self,
         state: &mut LedgerState,
         sessions: &BTreeSet<&String>,
-        patience: Duration,
+        timeout: Duration,
         now: Instant,
     ) -> BTreeSet<String> {
         // The routers that a minority lacks are probably running.
@@ -461,10 +461,10 @@ impl Exchange {
             self.lost_coordinator();
         }
         let is_first = sessions.first() == Some(&&self.process);
-        let patience = if is_first {
-            patience
+        let timeout = if is_first {
+            timeout
         } else {
-            patience + STAND_IN_AFTER
+            timeout + STAND_IN_AFTER
         };
         // Take over at once from an ended process that a new one has replaced, because the new process may
         // never have seen its last announcement.
@@ -483,7 +483,7 @@ impl Exchange {
             let has_ended = successors.contains_key(process) || self.given_up.contains(process);
             let is_overdue = other
                 .missing_since
-                .is_some_and(|since| has_ended || since + patience <= now);
+                .is_some_and(|since| has_ended || since + timeout <= now);
             let is_replaced = self
                 .replaces
                 .get(process)

@@ -698,20 +698,14 @@ impl LedgerState {
 
     /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
     /// Reports a refusal after the timeout `patience`.
-    pub(crate) fn wait(
-        &mut self,
-        ack: Ack,
-        needs: Vec<Need>,
-        patience: Duration,
-        on_disk_error: OnDiskError,
-    ) {
+    pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, timeout: Duration, on_disk_error: OnDiskError) {
         let now = clock::now();
         let batch = self.journal.taken + u64::from(!self.journal.is_empty());
         let waiter = Waiter {
             ack,
             needs,
             batch,
-            until: now + patience,
+            until: now + timeout,
             on_disk_error,
         };
         if self.is_served(&waiter, now) {

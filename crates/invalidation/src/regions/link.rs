@@ -19,7 +19,7 @@ use super::outbox::{Outbox, Region};
 use super::spelling::{Heard, Prefixes, Spelling};
 
 /// The shortest time that the other router may be silent. It may itself wait a second for a server.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// How often an idle connection is checked, and how often refused deletes are sent again.
 const TICK: Duration = Duration::from_secs(1);
 /// No more requests are taken from the queue while this much is unsent.
@@ -47,10 +47,10 @@ impl Link {
         self.ended(routers.is_empty().then(|| "the pool has no servers".to_owned()));
         let (first, mut failures) = (host::random::below(routers.len()), 0);
         for router in routers.iter().cycle().skip(first) {
-            // The pause and the patience grow with each round over all routers.
+            // The pause and the timeout grow with each round over all routers.
             let rounds = u32::try_from(failures / routers.len()).unwrap_or(u32::MAX);
-            let patience = router.server_timeout.max(PATIENCE_MIN * (1 + rounds.min(1)));
-            let Err(error) = self.serve(router, patience, &mut failures).await;
+            let timeout = router.server_timeout.max(TIMEOUT_MIN * (1 + rounds.min(1)));
+            let Err(error) = self.serve(router, timeout, &mut failures).await;
             if failures == 0 {
                 warn!(pool, server = %router.name, %error, "a router of another region takes no deletes: they wait");
             }
@@ -70,11 +70,11 @@ impl Link {
     async fn serve(
         &self,
         router: &Server,
-        patience: Duration,
+        timeout: Duration,
         failures: &mut usize,
     ) -> io::Result<std::convert::Infallible> {
         let mut stream = plain::stream(router, &self.tls, router.connect_timeout).await?;
-        let mut spelling = Spelling::new(greet(&mut stream, patience).await?);
+        let mut spelling = Spelling::new(greet(&mut stream, timeout).await?);
         let work = self.outbox.with_lane(&self.region.pool, |lane| {
             (lane.is_connected, lane.error) = (true, None);
             Arc::clone(&lane.work)
@@ -106,8 +106,8 @@ impl Link {
                 }
                 flushed = write, if has_output => is_flushed = flushed?,
                 () = work.notified() => {}
-                () = sleep_until(tick_at.min(heard_at + patience).into()) => {
-                    if clock::now() >= heard_at + patience {
+                () = sleep_until(tick_at.min(heard_at + timeout).into()) => {
+                    if clock::now() >= heard_at + timeout {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "it is unreachable"));
                     }
                     tick_at = clock::now() + TICK;
@@ -194,8 +194,8 @@ fn unexpected(line: &[u8]) -> io::Error {
 
 /// Finds out how the router takes prefixes. Only Hearth is asked directly, because mcrouter may close the connection
 /// after an unknown command.
-async fn greet(stream: &mut Box<dyn Stream>, patience: Duration) -> io::Result<Prefixes> {
-    let mut connection = client::Connection::over(stream, patience);
+async fn greet(stream: &mut Box<dyn Stream>, timeout: Duration) -> io::Result<Prefixes> {
+    let mut connection = client::Connection::over(stream, timeout);
     connection.ask_for_lines(b"get __mcrouter__.version\r\n").await?;
     let mut is_hearth = false;
     let mut last = connection.line().await?;

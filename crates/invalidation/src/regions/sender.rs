@@ -140,8 +140,8 @@ impl Outbox {
             None => false,
         };
         let has_saved = is_saved().await;
-        let patience = if has_saved { LAST_SENDS_SAVED } else { LAST_SENDS };
-        let until = clock::now() + patience.min(time_left);
+        let timeout = if has_saved { LAST_SENDS_SAVED } else { LAST_SENDS };
+        let until = clock::now() + timeout.min(time_left);
         let has_deletes = || self.lanes.lock().values().any(|lane| lane.queue.len() > 0);
         while has_deletes() && clock::now() < until {
             sleep(LAST_TICK).await;

@@ -482,11 +482,11 @@ impl Ledger {
     pub(crate) async fn open_connection(
         self: &Arc<Self>,
         server: &Server,
-        patience: Duration,
+        time_limit: Duration,
     ) -> io::Result<(Connection, Kind)> {
-        let mut connection = plain::connection(server, &self.tls, patience).await?;
+        let mut connection = plain::connection(server, &self.tls, time_limit).await?;
         let greeting = Arc::clone(self).greeting(Arc::new(server.clone()));
-        let mut greeting = timeout(patience, greeting).await?;
+        let mut greeting = timeout(time_limit, greeting).await?;
         if !greeting.request().is_empty() {
             connection.ask_for_lines(greeting.request()).await?;
             loop {

@@ -36,7 +36,7 @@ use crate::tasks::sweep::{Done, Pace, Sweep, SweepOrder, Swept, Target, needs_fl
 const REPLAY_MAX_SECONDS: u64 = 30;
 const ITEMS_FOR_A_DELETE_MAX: u64 = 2;
 /// The shortest timeout for a batch of deletes.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How long a delete by pattern leaves the thread to its announcement, and how often it checks whether that is done.
 const HEAD_START: Duration = Duration::from_millis(100);
 const HEAD_START_TICK: Duration = Duration::from_millis(10);
@@ -283,12 +283,10 @@ impl Deleter {
     async fn serve(&self, server: &Arc<Server>, failures: &mut u32) -> Result<(), Failure> {
         // Lengthen the timeout after failures, so that a slow server gets its deletes instead of ever more
         // new connections.
-        let patience = server
-            .server_timeout
-            .max(PATIENCE_MIN * (1 << (*failures).min(2)));
+        let time_limit = server.server_timeout.max(TIMEOUT_MIN * (1 << (*failures).min(2)));
         (self.ledger.expect_own_contents(&server.address)).map_err(Failure::Unusable)?;
         let asked_at = clock::now();
-        let opened = self.ledger.open_connection(server, patience).await;
+        let opened = self.ledger.open_connection(server, time_limit).await;
         let (mut connection, _) = opened.map_err(Failure::Unusable)?;
         self.with_outage(|outage| outage.note_answer(asked_at, clock::now()));
         let (window, mut has_weighed) = (self.gate.own_window(server), false);

@@ -23,8 +23,8 @@ use crate::pending::contents::Kind;
 use crate::{keys::own_items, notices::stale_flags};
 
 /// The bounds of the timeout for one poll of the stale flags. Within them, the timeout equals the read lease.
-const PATIENCE_MIN: Duration = Duration::from_millis(20);
-const PATIENCE_MAX: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_millis(20);
+const TIMEOUT_MAX: Duration = Duration::from_secs(1);
 /// The interval between polls of the stale flags while a request may be waiting for a flag to take effect.
 const URGENT_TICK: Duration = Duration::from_millis(50);
 /// Stale flags of up to this size are read without a check, whose reply would be as long.
@@ -122,8 +122,8 @@ impl Flagger {
 
     async fn serve(&mut self, has_answered: &mut bool) -> io::Result<std::convert::Infallible> {
         let pool = Rc::clone(&self.pool);
-        let patience = pool.lease.clamp(PATIENCE_MIN, PATIENCE_MAX);
-        let mut connection = plain::connection(&pool.servers[self.at], &pool.ledger.tls, patience).await?;
+        let time_limit = pool.lease.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+        let mut connection = plain::connection(&pool.servers[self.at], &pool.ledger.tls, time_limit).await?;
         own_items::say_hello(&mut connection).await?;
         let mut link = Link {
             connection,
@@ -132,7 +132,7 @@ impl Flagger {
         };
         loop {
             let polled_for = pool.wanted();
-            timeout(patience, self.poll(&mut link)).await??;
+            timeout(time_limit, self.poll(&mut link)).await??;
             *has_answered = true;
             let pause = if pool.judge() {
                 URGENT_TICK.min(pool.lease / 4)

@@ -16,7 +16,7 @@ use crate::pending::state::PATTERNS_MAX_BYTES;
 /// How often [`Ledger::record_matching`] records its patterns while the servers change.
 const ROUNDS: usize = 3;
 /// How long a delete by pattern waits for room, and how often it polls.
-const LOCK_PATIENCE: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_TICK: Duration = Duration::from_millis(50);
 
 /// Why a delete by pattern is not confirmed.
@@ -41,7 +41,7 @@ impl Ledger {
         }
         // Half of the room stays free for truncated tables, which cannot wait.
         let is_full = |pending| pending > 0 && pending + needed > PATTERNS_MAX_BYTES / 2;
-        let until = clock::now() + LOCK_PATIENCE;
+        let until = clock::now() + LOCK_TIMEOUT;
         loop {
             let exclusive = self.pattern_lock.lock().await;
             match self.server_where(is_full) {

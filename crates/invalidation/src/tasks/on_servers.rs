@@ -47,7 +47,7 @@ const TICKS_UNTIL_OVERDUE: usize = 3;
 ///
 /// It is long so that a slow server does not get ever more connections. The read lease does not depend on it,
 /// because a slow poll counts as failed much earlier.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection to a server that has been prompt is replaced after this time. The second try then ends within the
 /// read lease.
 const STUCK_AFTER: Duration = Duration::from_millis(400);
@@ -97,7 +97,7 @@ struct Link {
 /// because the server may not be the cluster's.
 pub async fn read_bulletin(ledger: &Ledger, prefix: &str, server: &Server) -> io::Result<Option<String>> {
     let key = own_items::lasting::coordinator_of(&own_items::lasting::notices_of(prefix));
-    let mut connection = plain::connection(server, &ledger.tls, PATIENCE).await?;
+    let mut connection = plain::connection(server, &ledger.tls, TIMEOUT).await?;
     Ok(shared_item::read(&mut connection, &key)
         .await?
         .map(|item| item.value))
@@ -376,7 +376,7 @@ impl Poller {
     }
 
     async fn connect(&self, server: &Arc<Server>) -> io::Result<Link> {
-        let (mut connection, kind) = self.cluster.ledger.open_connection(server, PATIENCE).await?;
+        let (mut connection, kind) = self.cluster.ledger.open_connection(server, TIMEOUT).await?;
         if !kind.is_greeted() {
             own_items::say_hello(&mut connection).await?;
         }

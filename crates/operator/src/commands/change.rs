@@ -19,9 +19,9 @@ use crate::{args, coordinator, cures, preview};
 
 pub(super) const POLL: Duration = Duration::from_millis(200);
 /// How long a new server may take to answer. It has often just been started.
-const START_PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the look-up of its name may take. Each name server that is down adds seconds for each search domain.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(90);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the router may be away during a change, for example for a restart.
 pub(super) const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// How often the progress is printed if there is no terminal.
@@ -274,7 +274,7 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
         let preview: Preview = read(&answer)?;
         if let Some(server) = preview::joining(&preview).find(|server| server.is_being_resolved) {
             let why = server.error.as_deref().unwrap_or_default();
-            if began + LOOKUP_PATIENCE <= clock::now() {
+            if began + LOOKUP_TIMEOUT <= clock::now() {
                 return Err(Failure::Failed(format!(
                     "{why}. Nothing was changed. Check the router's name servers"
                 )));
@@ -293,7 +293,7 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
         });
         match silent {
             None => return Ok((answer, preview)),
-            Some(why) if began + START_PATIENCE <= clock::now() => return Err(Failure::Failed(why)),
+            Some(why) if began + START_TIMEOUT <= clock::now() => return Err(Failure::Failed(why)),
             Some(_) => session.draw("Waiting for the new server"),
         };
         pause(POLL);

@@ -14,15 +14,15 @@ use crate::text::{paragraph, several};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the member may take to open its admin port. It has often just been started.
-const START_PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the other members may take to join. They add their servers one after another.
-const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn init(session: &Session, args: &Init) -> Result<(), Failure> {
     await_member(session)?;
     let founded: Founded = read(&session.post("/member/init", &json!({"force": args.force}))?)?;
     session.draw("The cluster is founded. Waiting for its machines");
-    let (until, result) = (clock::now() + JOIN_PATIENCE, json!(founded));
+    let (until, result) = (clock::now() + JOIN_TIMEOUT, json!(founded));
     loop {
         let cluster: Overview = read(&session.get("/cluster/checks")?)?;
         let is_listed = |name: &String| {
@@ -59,7 +59,7 @@ pub(super) fn init(session: &Session, args: &Init) -> Result<(), Failure> {
 }
 
 fn await_member(session: &Session) -> Result<(), Failure> {
-    let (until, address) = (clock::now() + START_PATIENCE, &session.address);
+    let (until, address) = (clock::now() + START_TIMEOUT, &session.address);
     loop {
         match session.get("/member") {
             Err(Failure::Unavailable(_)) if clock::now() < until => pause(POLL),

@@ -17,8 +17,8 @@ use crate::{args, delete, key};
 const RETRIES: usize = 4;
 const POLL: Duration = Duration::from_millis(100);
 /// How long a delete waits for the servers if it is saved, and if it would end with the router.
-const SAVED_PATIENCE: Duration = Duration::from_secs(5);
-const UNSAVED_PATIENCE: Duration = Duration::from_secs(60);
+const SAVED_TIMEOUT: Duration = Duration::from_secs(5);
+const UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes the escapes out of a key where it needs none. Routers of earlier releases write them, but read none.
 fn plain(text: &str) -> String {
@@ -113,9 +113,9 @@ fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result
     let behind = await_servers(
         session,
         if deletion.saved {
-            SAVED_PATIENCE
+            SAVED_TIMEOUT
         } else {
-            UNSAVED_PATIENCE
+            UNSAVED_TIMEOUT
         },
     )?;
     answer["pending_at"] = json!(behind);
@@ -135,8 +135,8 @@ fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result
 }
 
 /// Waits until no server has pending deletes. Returns those that still have some after `patience`.
-fn await_servers(session: &Session, patience: Duration) -> Result<BTreeSet<String>, Failure> {
-    let until = clock::now() + patience;
+fn await_servers(session: &Session, timeout: Duration) -> Result<BTreeSet<String>, Failure> {
+    let until = clock::now() + timeout;
     loop {
         let servers = read::<Invalidations>(&session.get("/invalidations")?)?
             .servers

@@ -19,7 +19,7 @@ use crate::text::{WIDTH, paragraph, time};
 use crate::top;
 
 /// How long `status` gives the cluster to settle after a server or a router has started.
-const RETURN_PATIENCE: Duration = Duration::from_secs(5);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETURN_POLL: Duration = Duration::from_millis(200);
 const REFRESH: Duration = Duration::from_secs(2);
 /// The router waits up to 2 s for the other routers, so a later answer is overdue.
@@ -28,7 +28,7 @@ const ROWS_ONCE: usize = 4;
 const ERASE_SCREEN: &str = "\x1b[H\x1b[J";
 
 pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
-    let until = clock::now() + RETURN_PATIENCE;
+    let until = clock::now() + RETURN_TIMEOUT;
     let (mut answer, cluster) = loop {
         let answer = session.get("/cluster/checks")?;
         let cluster: Overview = read(&answer)?;

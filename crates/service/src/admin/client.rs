@@ -72,7 +72,7 @@ pub fn request(
 /// # Errors
 /// Fails if there is no response, or if its status is not 2xx.
 pub fn request_within(
-    patience: Duration,
+    timeout: Duration,
     method: &str,
     address: &str,
     path: &str,
@@ -82,7 +82,7 @@ pub fn request_within(
     let blocking = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|source| RequestError::io(address, path, source))?;
-        let answer = runtime.block_on(send(patience, method, address, path, body, token));
+        let answer = runtime.block_on(send(timeout, method, address, path, body, token));
         // Do not wait for a name lookup that has timed out.
         runtime.shutdown_background();
         answer
@@ -97,7 +97,7 @@ pub fn request_within(
 /// # Errors
 /// Fails if there is no response, or if its status is not 2xx.
 pub async fn send(
-    patience: Duration,
+    time_limit: Duration,
     method: &str,
     address: &str,
     path: &str,
@@ -118,7 +118,7 @@ pub async fn send(
         let peer = stream.peer_addr()?;
         request.send(stream, peer).await
     };
-    let answer = timeout(patience, exchange).await;
+    let answer = timeout(time_limit, exchange).await;
     let answer = answer
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|source| RequestError::io(address, path, source))?;

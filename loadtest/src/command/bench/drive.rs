@@ -18,7 +18,7 @@ use crate::drive::load_generator::{LoadGenerator, Plan, Tally, Task, thread_seed
 use crate::workload::arrival::{Arrival, Schedule};
 use crate::workload::seed::stream;
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on in-flight requests per thread. Further arrivals are dropped and counted.
 const IN_FLIGHT_MAX: usize = 4096;
 /// Extra time, on top of request timeouts, to wait for a load thread's result after a timed measurement. After
@@ -57,7 +57,7 @@ pub(super) struct LoadThreads {
     answers: mpsc::Receiver<Answer>,
     threads: Vec<JoinHandle<()>>,
     /// How long to wait for a thread's result beyond the job's planned duration.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The configuration of one load thread.
@@ -81,7 +81,7 @@ impl LoadThreads {
             jobs: Vec::new(),
             answers,
             threads: Vec::new(),
-            patience: GRACE + bench.timeout * 16,
+            timeout: GRACE + bench.timeout * 16,
         };
         for number in 0..bench.threads as u64 {
             let (sender, mut jobs) = tokio_mpsc::unbounded_channel();
@@ -133,7 +133,7 @@ impl LoadThreads {
         for _ in &self.jobs {
             let tally = self
                 .answers
-                .recv_timeout(lasting + self.patience)
+                .recv_timeout(lasting + self.timeout)
                 .map_err(|_late| BenchError::Gone)??;
             total.add(&tally);
         }
@@ -168,7 +168,7 @@ async fn run_thread(
             .get_or_insert_with(|| driver.add_target(config.addresses[job.target], config.connections))
             .clone();
         let result = if matches!(job.work, Work::Connect) {
-            let connected = driver.connected(target_lines, CONNECT_PATIENCE).await;
+            let connected = driver.connected(target_lines, CONNECT_TIMEOUT).await;
             connected.map(|()| Tally::default()).map_err(BenchError::from)
         } else {
             let task = task(&config, job.work, driver.now(), slices);

@@ -191,8 +191,8 @@ impl<C: Core + 'static> IoDriver<C> {
     }
 
     /// Waits until all connections in `lines` are established, or fails after the timeout `patience`.
-    pub async fn connected(&self, lines: Range<usize>, patience: Duration) -> Result<(), ConnectError> {
-        let deadline = clock::now() + patience;
+    pub async fn connected(&self, lines: Range<usize>, timeout: Duration) -> Result<(), ConnectError> {
+        let deadline = clock::now() + timeout;
         loop {
             let notified = self.inner.connected.notified();
             {

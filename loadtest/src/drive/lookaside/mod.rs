@@ -316,7 +316,7 @@ pub struct Lookaside {
     again: Vec<Ticket>,
     /// Gets that were denied a lease, ordered by retry time.
     leased: VecDeque<(Nanos, Ticket)>,
-    patience: Nanos,
+    timeout: Nanos,
     lone_from: u32,
     /// Number of unfinished requests, whether they wait for the cache, the backing store or another client's
     /// fill.
@@ -382,7 +382,7 @@ impl Lookaside {
             waiting: HashMap::new(),
             again: Vec::new(),
             leased: VecDeque::new(),
-            patience: setup.patience,
+            timeout: setup.patience,
             lone_from: setup.lone_from,
             open: 0,
             site_in_flight: None,
@@ -454,7 +454,7 @@ impl Core for Lookaside {
     }
 
     fn lost(&mut self, at: At, ticket: Ticket) {
-        if at.now.saturating_sub(ticket.intended) > self.patience {
+        if at.now.saturating_sub(ticket.intended) > self.timeout {
             self.recorder.failed(true);
             self.recorder.get(ticket.get, GetEnd::Error, at.now);
             self.recorder.answered(ticket.intended, at.now);

@@ -104,7 +104,7 @@ impl Lookaside {
 
     /// The lease outlasts the backing store timeout, so that a slow read does not cause a second fill.
     fn lease_seconds(&self) -> u32 {
-        let seconds = self.patience.div_ceil(1_000_000_000) + 1;
+        let seconds = self.timeout.div_ceil(1_000_000_000) + 1;
         u32::try_from(seconds).unwrap_or(u32::MAX)
     }
 

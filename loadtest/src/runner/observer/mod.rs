@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 
 pub(super) use self::event_log::{CHANGE_SECONDS, EventLog};
 use crate::access::{Connection, Endpoint};
-use crate::cluster::{Cluster, PATIENCE, http};
+use crate::cluster::{Cluster, TIMEOUT, http};
 use crate::measure::label::Target;
 
 /// The pauses between two questions: one that a router answers by itself, and one that reaches all servers.
@@ -75,9 +75,9 @@ impl ClusterObserver {
 
     /// Asks a server or a router for its statistics. `notes_silence` is false if another task reports its outages.
     async fn follow_stats(self, server: Option<String>, endpoint: Endpoint, notes_silence: bool) {
-        let (mut kept, patience) = (None, if notes_silence { SILENCE } else { PATIENCE });
+        let (mut kept, timeout) = (None, if notes_silence { SILENCE } else { TIMEOUT });
         loop {
-            let stats = ask(&endpoint, &mut kept, patience, async |connection| {
+            let stats = ask(&endpoint, &mut kept, timeout, async |connection| {
                 connection.stats().await
             })
             .await;
@@ -98,7 +98,7 @@ impl ClusterObserver {
     async fn follow_servers(self, router: Endpoint) {
         let mut kept = None;
         // Other proxies know neither question.
-        let has_pools = ask(&router, &mut kept, PATIENCE, pools).await.is_ok();
+        let has_pools = ask(&router, &mut kept, TIMEOUT, pools).await.is_ok();
         loop {
             let question = async |connection: &mut Connection| match has_pools {
                 true => Ok(Some((
@@ -135,14 +135,14 @@ impl ClusterObserver {
 async fn ask<T>(
     endpoint: &Endpoint,
     kept: &mut Option<Connection>,
-    patience: Duration,
+    timeout: Duration,
     question: impl AsyncFnOnce(&mut Connection) -> io::Result<T>,
 ) -> io::Result<T> {
     let mut connection = match kept.take() {
         Some(connection) => connection,
-        None => endpoint.connect(patience).await?,
+        None => endpoint.connect(timeout).await?,
     };
-    let answer = tokio::time::timeout(patience, question(&mut connection)).await??;
+    let answer = tokio::time::timeout(timeout, question(&mut connection)).await??;
     *kept = Some(connection);
     Ok(answer)
 }

@@ -110,9 +110,9 @@ fn hexadecimal(text: &str) -> Option<u64> {
 }
 
 impl Line {
-    pub(in crate::admin) async fn open(server: &Server, tls: &Tls, patience: Duration) -> io::Result<Self> {
+    pub(in crate::admin) async fn open(server: &Server, tls: &Tls, timeout: Duration) -> io::Result<Self> {
         Ok(Self {
-            connection: connection(server, tls, patience).await?,
+            connection: connection(server, tls, timeout).await?,
             has_flushed: false,
         })
     }

@@ -22,8 +22,8 @@ use crate::wire::reply::Kind;
 /// The most servers that are visited at the same time.
 pub(super) const AT_ONCE: usize = 64;
 /// Timeout for a visit. A server that is marked down gets less time, because the round waits for it.
-const PATIENCE: Duration = Duration::from_secs(2);
-const DOWN_PATIENCE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const DOWN_TIMEOUT: Duration = Duration::from_millis(250);
 /// Seconds before a server that does not support `stats` is asked again.
 const ASK_AGAIN_SECONDS: u32 = 600;
 /// How many notes per second the router reads from all nodes. It can save up for a whole sample.
@@ -172,13 +172,16 @@ impl Known {
         if !self.is_late {
             return None;
         }
-        let patience = match plan.shared.registry.state(&server.name) {
-            ServerState::SoftTko | ServerState::HardTko => DOWN_PATIENCE,
-            _ => PATIENCE,
+        let time_limit = match plan.shared.registry.state(&server.name) {
+            ServerState::SoftTko | ServerState::HardTko => DOWN_TIMEOUT,
+            _ => TIMEOUT,
         };
         let counted = plan.shared.registry.connections_to(&server.name);
         let least = own(&counted, |_| 0);
-        let (mut line, figures) = match timeout(patience, self.figures(server, plan.shared)).await.ok()? {
+        let (mut line, figures) = match timeout(time_limit, self.figures(server, plan.shared))
+            .await
+            .ok()?
+        {
             Ok((line, figures)) if figures.limit_bytes > 0 => (line, figures),
             Err(error) if error.kind() != io::ErrorKind::Unsupported => return None,
             // The server reports no memory limit, so it is probably another router.
@@ -206,7 +209,7 @@ impl Known {
             notes: 0,
         };
         let asked = timeout(
-            PATIENCE,
+            TIMEOUT,
             self.ask_more(&mut line, &mut visit, (server, plan), notes_max),
         )
         .await;
@@ -222,7 +225,7 @@ impl Known {
         {
             return Ok((line, figures));
         }
-        let mut line = Line::open(server, &shared.settings.tls, PATIENCE).await?;
+        let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
         let figures = line.figures().await?;
         Ok((line, figures))
     }

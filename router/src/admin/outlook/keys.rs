@@ -17,7 +17,7 @@ use crate::shared::Shared;
 
 /// The keys of one server that are looked up at the others. The estimate is then within about 2 %.
 const KEYS: usize = 1_000;
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The different keys for each item of `servers`. `None` if one of them does not answer in time.
 #[expect(clippy::cast_precision_loss, reason = "a sample")]
@@ -31,7 +31,7 @@ pub(super) async fn per_item(shared: &Shared, servers: &[Arc<Server>]) -> Option
         let sum: f64 = (0..keys.len()).map(|key| 1.0 / replicas(key) as f64).sum();
         (!keys.is_empty()).then(|| sum / keys.len() as f64)
     };
-    timeout(PATIENCE, count).await.ok()?
+    timeout(TIMEOUT, count).await.ok()?
 }
 
 async fn some_keys(shared: &Shared, server: &Server) -> Result<Vec<Vec<u8>>, InspectError> {

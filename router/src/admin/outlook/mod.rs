@@ -33,7 +33,7 @@ use super::recorder::Recorder;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The dashboard's estimate is renewed in the background at the first age. At the second, a request waits for the new one.
 const AGES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(20));
 /// A server counts as full if its items take this share of its memory.
@@ -50,7 +50,7 @@ struct Visited {
 impl Visited {
     async fn at(shared: &Shared, server: &Server) -> Result<Self, String> {
         let visit = async {
-            let mut connection = connection(server, &shared.settings.tls, PATIENCE).await?;
+            let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await?;
             let stats = connection.stats().await?;
             let answer = match stats.contains_key("hearth_version") {
                 true => Answer::read(&connection.stats_of(b"forecast").await?),
@@ -58,7 +58,7 @@ impl Visited {
             };
             Ok::<_, io::Error>(Self { stats, answer })
         };
-        match timeout(PATIENCE, visit).await {
+        match timeout(TIMEOUT, visit).await {
             Ok(Ok(visited)) if visited.number("limit_maxbytes") > 0 => Ok(visited),
             Ok(Ok(_)) => Err(format!("{} is a proxy, which reports no memory", server.name)),
             _ => Err(down(server)),
@@ -288,7 +288,7 @@ pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools
         if silent.is_none() && !outlook.is_younger_than(AGES.0) {
             let renewed = tokio::spawn(renew(admin.clone(), Arc::clone(recorder)));
             if !outlook.is_younger_than(AGES.1) {
-                let _is_late = timeout(PATIENCE / 2, renewed).await;
+                let _is_late = timeout(TIMEOUT / 2, renewed).await;
             }
         }
         let is_fresh = outlook.is_younger_than(AGES.1);

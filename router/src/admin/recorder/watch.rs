@@ -16,7 +16,7 @@ use crate::route::tree::Config;
 use crate::shared::Shared;
 
 /// How long a poll waits for the progress of the configuration in use, which follows it by a moment.
-const PROGRESS_PATIENCE: Duration = Duration::from_millis(200);
+const PROGRESS_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The pools with a change of servers, and whether it copies their items.
 type Warm = BTreeMap<String, bool>;
@@ -66,7 +66,7 @@ impl Watcher {
             .is_some_and(|before| before.epoch != config.epoch)
         {
             let follows = progress.wait_for(|progress| progress.epoch >= config.epoch);
-            let _is_late = timeout(PROGRESS_PATIENCE, follows).await.is_err();
+            let _is_late = timeout(PROGRESS_TIMEOUT, follows).await.is_err();
         }
         let new = snapshot(shared, &config, self.snapshot.as_ref());
         let events = self.snapshot.as_ref().map(|old| between(old, &new));

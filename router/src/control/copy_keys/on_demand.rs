@@ -11,9 +11,9 @@ const WINDOW_PART: u32 = 4;
 const WINDOW_MIN: Duration = Duration::from_secs(10);
 const HITS_MIN: u64 = 2000;
 /// Popular keys make the share small while many other keys still move. So the window must also have brought at most
-/// one in this many of all moved keys, unless the change has lasted for `DECLINE_PATIENCE`.
+/// one in this many of all moved keys, unless the change has lasted for `DECLINE_TIMEOUT`.
 const DECLINE: u64 = 50;
-const DECLINE_PATIENCE: Duration = Duration::from_secs(600);
+const DECLINE_TIMEOUT: Duration = Duration::from_secs(600);
 /// If the old servers give no hit for this long, their keys are idle.
 const IDLE: Duration = Duration::from_secs(60);
 /// The most readings that are kept. With more, every second one is dropped.
@@ -89,7 +89,7 @@ impl OnDemand {
         }
         let recent = hits.since(self.readings[0].1);
         let is_small = is_enough(&self.readings[0]) && recent.old_share() <= Some(SHARE_MAX);
-        let has_declined = recent.old * DECLINE <= hits.since(self.first.1).old || lasted >= DECLINE_PATIENCE;
+        let has_declined = recent.old * DECLINE <= hits.since(self.first.1).old || lasted >= DECLINE_TIMEOUT;
         let idle = (now - self.last_old_hit).div_duration_f64(IDLE);
         let by_share = recent.old_share().filter(|_| recent.all() >= HITS_MIN);
         Verdict {

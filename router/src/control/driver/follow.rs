@@ -31,7 +31,7 @@ use crate::control::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, 
 use crate::control::resize_log;
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::SwitchMode;
-use crate::route::tree::{Config, NAMES_PATIENCE};
+use crate::route::tree::{Config, NAMES_TIMEOUT};
 use crate::shared::Shared;
 
 /// How long the router waits before it retries after failing to apply the pool records or to switch routes.
@@ -52,7 +52,7 @@ pub(in crate::control) async fn resolve<'q>(
     if unknown.is_empty() {
         return false;
     }
-    shared.names.resolve(unknown, NAMES_PATIENCE).await;
+    shared.names.resolve(unknown, NAMES_TIMEOUT).await;
     true
 }
 

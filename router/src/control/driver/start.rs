@@ -319,7 +319,7 @@ impl Driver {
         {
             shared
                 .names
-                .ask(&config.queries, crate::route::tree::NAMES_PATIENCE);
+                .ask(&config.queries, crate::route::tree::NAMES_TIMEOUT);
             config = self.builder.build(&base, &self.layout, &self.seen.followed)?;
         }
         Ok(config)

@@ -13,7 +13,7 @@ use super::facts::Facts;
 /// The cause of the changes that this module requests.
 pub(in crate::control) const CAUSE: &str = "DNS";
 /// How long a replacement waits for a machine that does not answer, and that the leader's DNS does not name.
-const UNNAMED_PATIENCE_MS: u64 = 10_000;
+const UNNAMED_TIMEOUT_MS: u64 = 10_000;
 
 /// A request for the servers that a pool has, some of them at new addresses.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(in crate::control) fn withdrawals(facts: &Facts<'_>) -> Vec<String> {
         facts.open_request(pool).is_some_and(|desired| {
             let mut joining = (&addresses(&desired.servers) - &addresses(&record.new)).into_iter();
             desired.from == CAUSE
-                && desired.unix_ms + UNNAMED_PATIENCE_MS <= facts.seen.unix_ms
+                && desired.unix_ms + UNNAMED_TIMEOUT_MS <= facts.seen.unix_ms
                 && joining.any(is_unnamed)
         })
     };

@@ -179,7 +179,7 @@ pub(crate) struct Marker {
     /// The hash of the last value that was offered since the delete.
     offered: Option<u64>,
     /// After how many more stores the old misses are taken to get no answer.
-    patience: u32,
+    timeout: u32,
     /// The connections that have added the key since the delete.
     adders: u64,
     deleter: Deleter,
@@ -357,7 +357,7 @@ impl Marker {
             self.changed_until = self.old_until;
         }
         self.deleter = deleter;
-        self.patience = self.likely.old.saturating_add(SPARE_STORES);
+        self.timeout = self.likely.old.saturating_add(SPARE_STORES);
         (self.deletes, self.deleted_at) = (self.deletes.wrapping_add(1), at.max(self.deleted_at));
         (self.offered, self.adders, self.content) = (None, 0, Content::Nothing);
     }
@@ -443,7 +443,7 @@ impl Marker {
         let is_slow = |miss: &Miss| {
             miss.is_old && miss.state != State::Taken && now.saturating_sub(miss.at) >= COMPETES_WITHIN
         };
-        self.misses.iter().any(is_slow) && (self.likely.old == 0 || self.patience == 0)
+        self.misses.iter().any(is_slow) && (self.likely.old == 0 || self.timeout == 0)
     }
 
     fn judge(&mut self, connection: Connection, value: u64, miss: Miss) -> Verdict {
@@ -456,8 +456,8 @@ impl Marker {
         // In a pool, an open miss stands for any other, so it does not matter whether it is old.
         let may_be_fresh = !miss.is_old || self.is_pooled() && miss.state == State::Open;
         let is_likely = self.likely.clears(offered, value);
-        let is_overdue = self.patience == 0;
-        self.patience = self.patience.saturating_sub(1);
+        let is_overdue = self.timeout == 0;
+        self.timeout = self.timeout.saturating_sub(1);
         let is_own = miss.connection == connection && connection != Connection::UNKNOWN && !self.is_pooled();
         let is_trusted = self.streak >= STREAK_OF_OWN_CONNECTIONS && !self.has_old_miss(connection);
         if is_certain {

@@ -46,7 +46,7 @@ impl Marker {
         let head = [
             pair(self.certain.old, self.certain.left),
             pair(self.likely.old, self.likely.left),
-            pair(self.deletes, self.patience),
+            pair(self.deletes, self.timeout),
             pair(small, self.echoes_due),
             self.old_until,
             self.changed_until,
@@ -76,7 +76,7 @@ impl Marker {
 
     fn from_format_2(numbers: &mut Numbers<'_>) -> Option<Self> {
         let (certain, likely) = (numbers.doubt()?, numbers.doubt()?);
-        let ((deletes, patience), (small, echoes_due)) = (numbers.pair()?, numbers.pair()?);
+        let ((deletes, timeout), (small, echoes_due)) = (numbers.pair()?, numbers.pair()?);
         let [flags, strays, streak, content] = small.to_le_bytes();
         let (old_until, changed_until, deleted_at) = (numbers.whole()?, numbers.whole()?, numbers.whole()?);
         let (value, adders, echoes_until) = (numbers.whole()?, numbers.whole()?, numbers.whole()?);
@@ -89,7 +89,7 @@ impl Marker {
             deletes,
             deleted_at,
             offered: (flags & 1 != 0).then_some(value),
-            patience,
+            timeout,
             adders,
             deleter: *[Deleter::Router, Deleter::Client, Deleter::Holder].get(usize::from(flags >> 1))?,
             content: *[Content::Nothing, Content::Brief, Content::Lasting].get(usize::from(content))?,
@@ -112,7 +112,7 @@ impl Marker {
             changed_until: old_until,
             deletes,
             deleted_at,
-            patience: old.saturating_add(SPARE_STORES),
+            timeout: old.saturating_add(SPARE_STORES),
             strays: u8::try_from(strays).ok()?,
             echoes_due,
             echoes_until,

@@ -22,7 +22,7 @@ use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// Requests fail at once when the fence has lasted this long. The coordinator must then be away.
-const PATIENCE: Duration = FENCE_MAX.saturating_add(Duration::from_millis(500));
+const TIMEOUT: Duration = FENCE_MAX.saturating_add(Duration::from_millis(500));
 const POLL: Duration = Duration::from_millis(1);
 /// The name under which a worker keeps its newest routes. Those of changing pools are addresses, and never 0.
 const ROUTES: usize = 0;
@@ -33,7 +33,7 @@ pub(super) fn blueprint(routes: Blueprint, fenced: AHashSet<Address>) -> Bluepri
     Blueprint::new(Effect::to(&routes), move |builder| {
         let mut route = builder.once(&routes);
         if !fenced.is_empty() && !host::without(host::Rule::ScatteredPoolsAreFenced) {
-            let (fenced, until) = (Arc::clone(&fenced), clock::now() + PATIENCE);
+            let (fenced, until) = (Arc::clone(&fenced), clock::now() + TIMEOUT);
             route = Rc::new(FenceRoute {
                 routes: route,
                 fenced,

@@ -95,7 +95,7 @@ fn mixed(pools: &[PoolView]) -> AHashSet<Address> {
 }
 
 /// How long loading a configuration waits for unresolved DNS names.
-pub(crate) const NAMES_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum rounds of DNS resolution. An SRV lookup returns host names that need another round.
 pub(crate) const NAMES_ROUNDS: usize = 3;
 
@@ -264,7 +264,7 @@ impl Config {
         epoch: u64,
     ) -> Result<Self, ConfigError> {
         let mut live = live.clone();
-        let deadline = clock::now() + NAMES_PATIENCE;
+        let deadline = clock::now() + NAMES_TIMEOUT;
         let mut rounds = 0..NAMES_ROUNDS;
         loop {
             live.names = names.table();

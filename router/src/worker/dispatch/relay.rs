@@ -194,9 +194,9 @@ async fn begin(
     Target { server, notice }: &Target,
     tls: &Tls,
     line: &[u8],
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<(Connection, Option<BytesMut>)> {
-    let mut connection = connection(server, tls, patience).await?;
+    let mut connection = connection(server, tls, timeout).await?;
     if let Some(notice) = notice {
         connection.ask_for_lines(notice).await?;
         connection.line().await?;

@@ -23,7 +23,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 /// How long a client waits for the servers. memcached_exporter allows one second for three groups, one after the other.
-const PATIENCE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A `stats` command that is answered here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl ServerStats {
             (cx.ask(&counted, request), !self.sums().is_overdue(address), None)
         };
         let mut asked = Vec::from_iter(addresses().enumerate().map(ask));
-        let mut deadline = cx.sleep(PATIENCE);
+        let mut deadline = cx.sleep(TIMEOUT);
         poll_fn(|task| {
             let mut waits = false;
             for (subrequest, is_awaited, reply) in asked.iter_mut().filter(|(.., reply)| reply.is_none()) {
@@ -213,4 +213,4 @@ impl Route for Counted {
 }
 
 // memcached_exporter's three commands must leave a fifth of its second for the network.
-const _: () = assert!(3 * PATIENCE.as_millis() <= 800);
+const _: () = assert!(3 * TIMEOUT.as_millis() <= 800);

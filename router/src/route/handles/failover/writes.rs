@@ -34,7 +34,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
 /// How long a write to a failover child waits for its key to be recorded on disk.
-const DISK_PATIENCE: Duration = Duration::from_secs(1);
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reply to a write that may have left a stale value where a get can read it.
 const NOT_CLEARED: Reply = Reply::Failed {
@@ -367,14 +367,14 @@ async fn outcome_of(begin: impl FnOnce(Ack), cx: &TaskContext) -> AckOutcome {
 
 async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
     if write.waits() {
-        let mut patience = cx.sleep(DISK_PATIENCE);
+        let mut timeout = cx.sleep(DISK_TIMEOUT);
         // Yield once even if the key is already recorded on disk. Tasks are woken in request order, so this
         // keeps the writes in order.
         let mut has_waited = false;
         std::future::poll_fn(|context| match std::mem::replace(&mut has_waited, true) {
             false => Poll::Pending,
             true if write.is_answered() => Poll::Ready(()),
-            true => Pin::new(&mut patience).poll(context),
+            true => Pin::new(&mut timeout).poll(context),
         })
         .await;
     }

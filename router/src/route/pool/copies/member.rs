@@ -181,8 +181,8 @@ impl<'m> Missed<'m> {
         if self.unrecorded.is_some() {
             return;
         }
-        let (now, patience) = (cx.now(), self.members[0].ledger.patience());
-        let deadline = *self.deadline.get_or_insert(now.after(patience));
+        let (now, timeout) = (cx.now(), self.members[0].ledger.patience());
+        let deadline = *self.deadline.get_or_insert(now.after(timeout));
         let late = cx.sleep_until(deadline.max(now.after(LAST_WAIT)));
         self.unrecorded = match select(pin!(join_all(pending)), late).await {
             Either::Left((replies, _)) => replies.into_iter().find(Reply::failed),

@@ -30,9 +30,9 @@ const READ_OTHERS: f64 = 0.03;
 /// The share of gets in a zone that also keep the copies in other zones alive.
 const KEEP_ALIVE: f64 = 0.03;
 /// How long a get waits for one server before it asks another one.
-const PATIENCE_MS: u8 = 10;
-/// While all owners are late, the patience doubles. It falls back after this time.
-const PATIENCE_LASTS: Duration = Duration::from_secs(2);
+const TIMEOUT_MS: u8 = 10;
+/// While all owners are late, the timeout doubles. It falls back after this time.
+const TIMEOUT_LASTS: Duration = Duration::from_secs(2);
 /// A get asks at most this many servers after the first.
 const OTHERS_MAX: usize = 1023;
 /// So many of them can go first because they are near.
@@ -187,8 +187,8 @@ pub(super) async fn with_flags(route: Handle, request: &OwnedRequest, cx: &TaskC
 pub(super) struct Reads {
     reading: Reading,
     pool: PoolId,
-    /// The patience in milliseconds, and when it last grew.
-    patience: Cell<(u8, Micros)>,
+    /// The timeout in milliseconds, and when it last grew.
+    timeout: Cell<(u8, Micros)>,
     /// When a get last went on to a second server while the first one still had it.
     overtaken_at: Cell<Micros>,
     /// The state of [`Reads::draw`].
@@ -203,7 +203,7 @@ impl Reads {
             moving,
             reading,
             pool,
-            patience: Cell::new((PATIENCE_MS, Micros(0))),
+            timeout: Cell::new((TIMEOUT_MS, Micros(0))),
             overtaken_at: Cell::default(),
             random: Cell::new(host::random::u64()),
         }
@@ -246,7 +246,7 @@ impl Reads {
             return Step::Task;
         }
         let (mut pool, now) = (self.pool, cx.worker.now.get());
-        let (first, patience_ms) = match Start::of(cx.request) {
+        let (first, timeout_ms) = match Start::of(cx.request) {
             // The new first owner gets a copy after its miss. Hits come back to this handle, which counts them.
             _ if self.on_demand().is_some() => {
                 pool = PoolId::NONE;
@@ -254,11 +254,11 @@ impl Reads {
             }
             // During a change from or to one copy, only one server has the item. So the get waits for that server.
             Start::Anywhere if owners.copies() == 1 => (owners.first_warm(cx.request), 0),
-            Start::Anywhere => (self.first(owners, cx), self.patience_ms(now)),
+            Start::Anywhere => (self.first(owners, cx), self.timeout_ms(now)),
             Start::NearOrLeader if let Some(near) = self.near(owners, cx.request) => {
                 // The hit comes back to this handle, which adds the tag to its cas unique.
                 pool = PoolId::NONE;
-                (near, self.patience_ms(now))
+                (near, self.timeout_ms(now))
             }
             Start::NearOrLeader | Start::Leader => (owners.leader(cx.request), 0),
         };
@@ -270,7 +270,7 @@ impl Reads {
             return self.next(owners, search, cx);
         }
         cx.memo = search.memo();
-        Step::Attempt(&first.handle, Attempt::new(pool, patience_ms))
+        Step::Attempt(&first.handle, Attempt::new(pool, timeout_ms))
     }
 
     fn after<'r>(
@@ -303,9 +303,9 @@ impl Reads {
             }
             _ if !reply.is_miss() || cx.request.expect == ReplyFormat::MetaDebug => {
                 let now = cx.worker.now.get();
-                let patience = Duration::from_millis(self.patience_ms(now).into());
-                if search.was_overtaken && self.overtaken_at.get().after(patience) <= now {
-                    self.grow_patience(now);
+                let timeout = Duration::from_millis(self.timeout_ms(now).into());
+                if search.was_overtaken && self.overtaken_at.get().after(timeout) <= now {
+                    self.grow_timeout(now);
                 }
                 if cx.tried > 1
                     && reply.is_hit()
@@ -374,17 +374,17 @@ impl Reads {
             search.passed += 1;
             if member.may_read(key) {
                 cx.memo = search.asking(member);
-                let patience_ms = self.patience_ms(cx.worker.now.get());
+                let timeout_ms = self.timeout_ms(cx.worker.now.get());
                 let is_last = search.was_overtaken && !waiting.any(|other| other.may_read(key));
                 return match search.is_patient || is_last || Start::of(cx.request) == Start::Leader {
                     true => ask(member, 0, cx),
-                    false => ask(member, patience_ms, cx),
+                    false => ask(member, timeout_ms, cx),
                 };
             }
         }
         if search.was_late && !search.is_patient {
             if !search.has_missed {
-                self.grow_patience(cx.worker.now.get());
+                self.grow_timeout(cx.worker.now.get());
             }
             (search.is_patient, search.passed, search.has_missed) = (true, 0, search.has_first_missed);
             let holders = owners.in_order(key, cx.request.hashed).holders.into_iter();
@@ -423,20 +423,18 @@ impl Reads {
     }
 
     #[inline]
-    fn patience_ms(&self, now: Micros) -> u8 {
-        match self.patience.get() {
-            (patience_ms, grew) if patience_ms > PATIENCE_MS && now < grew.after(PATIENCE_LASTS) => {
-                patience_ms
-            }
-            _ => PATIENCE_MS,
+    fn timeout_ms(&self, now: Micros) -> u8 {
+        match self.timeout.get() {
+            (timeout_ms, grew) if timeout_ms > TIMEOUT_MS && now < grew.after(TIMEOUT_LASTS) => timeout_ms,
+            _ => TIMEOUT_MS,
         }
     }
 
     /// Waits longer for a while, because asking other owners has only added load.
-    fn grow_patience(&self, now: Micros) {
-        let (patience_ms, (_, grew)) = (self.patience_ms(now), self.patience.get());
-        if now >= grew.after(Duration::from_millis(2 * u64::from(patience_ms))) {
-            self.patience.set((patience_ms.saturating_mul(2), now));
+    fn grow_timeout(&self, now: Micros) {
+        let (timeout_ms, (_, grew)) = (self.timeout_ms(now), self.timeout.get());
+        if now >= grew.after(Duration::from_millis(2 * u64::from(timeout_ms))) {
+            self.timeout.set((timeout_ms.saturating_mul(2), now));
         }
     }
 
@@ -509,9 +507,9 @@ fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -
     (request.counts_as_get() && !host::without("GetsAwaitStalls")).then_some(Step::Task)
 }
 
-/// The step that asks a further owner, and comes back with any reply. A patience of 0 means no limit.
-fn ask<'r>(member: &'r Member, patience_ms: u8, cx: &RouteContext<'_>) -> Step<'r> {
-    let attempt = Attempt::new(PoolId::NONE, patience_ms);
+/// The step that asks a further owner, and comes back with any reply. A timeout of 0 means no limit.
+fn ask<'r>(member: &'r Member, timeout_ms: u8, cx: &RouteContext<'_>) -> Step<'r> {
+    let attempt = Attempt::new(PoolId::NONE, timeout_ms);
     Step::Attempt(&member.handle, cx.last.map_or(attempt, |_| attempt.repeated()))
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use cluster::transition::CLAIM_TTL;
 
-use super::decide::PATIENCE;
+use super::decide::TIMEOUT;
 use super::moving::Moving;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::route::pool::copy::{Claim, Place, claim_missing, fetch};
@@ -44,7 +44,7 @@ impl Copier {
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Result<AtOld, Reply> {
-        let deadline = cx.now().after(PATIENCE);
+        let deadline = cx.now().after(TIMEOUT);
         while cx.now() < deadline {
             let ended = cx.connections_ended();
             let (at_old, at_new) = (Held::at(old, request, cx), Held::at(&self.new, request, cx));

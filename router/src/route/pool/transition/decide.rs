@@ -13,7 +13,7 @@ use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
 /// How long a request tries again while other requests keep changing its key.
-pub(super) const PATIENCE: Duration = Duration::from_millis(2500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// `held` is what the server was last seen to hold.
 pub(super) async fn decide(
@@ -22,7 +22,7 @@ pub(super) async fn decide(
     request: &Rc<OwnedRequest>,
     cx: &TaskContext,
 ) -> Reply {
-    let deadline = cx.now().after(PATIENCE);
+    let deadline = cx.now().after(TIMEOUT);
     while cx.now() < deadline {
         let reply = match attempt(server, held, request, cx).await {
             Ok(reply) => return reply,

@@ -49,9 +49,9 @@ use decide::decide;
 pub(crate) use moving::{Moving, MovingCounters, Transitions};
 
 /// How long a request waits for the next phase at least.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// Until when in a phase requests wait for the next one. A fence that lasts longer is taken back.
-const PHASE_PATIENCE: Duration = FENCE_MAX.saturating_add(PATIENCE);
+const PHASE_TIMEOUT: Duration = FENCE_MAX.saturating_add(TIMEOUT);
 /// How often a request checks whether the next phase has begun.
 const POLL: Duration = Duration::from_millis(1);
 
@@ -274,9 +274,7 @@ impl TransitionRoute {
     /// Returns an error if that takes too long.
     async fn wait(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let lasted = clock::now().saturating_duration_since(self.phase_began);
-        let deadline = cx
-            .now()
-            .after(PHASE_PATIENCE.saturating_sub(lasted).max(PATIENCE));
+        let deadline = cx.now().after(PHASE_TIMEOUT.saturating_sub(lasted).max(TIMEOUT));
         while cx.now() < deadline {
             let back = || self.moving.is_taken_back.load(Relaxed).then(|| Rc::clone(&old));
             if let Some(next) = self.in_next_phase(cx.worker()).or_else(back) {
