@@ -32,7 +32,7 @@ mod persist;
 mod reuse;
 mod tls;
 
-mod folders;
+mod directories;
 mod watch;
 
 #[cfg(all(test, feature = "shuttle"))]

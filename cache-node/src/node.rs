@@ -17,11 +17,11 @@ use crate::clients::{Client, Clients, ConnectionMemory, ParkedBuffers, Peer};
 use crate::clock::Clock;
 use crate::config::{Additions, Config, Gossip};
 use crate::counters::{Counters, Totals};
+use crate::directories::{self, FolderError, Identity, Moment, Opened};
 use crate::discovery::Discovery;
 use crate::drives::Drives;
 use crate::fencing::Registry;
 use crate::flash_tier;
-use crate::folders::{self, FolderError, Identity, Moment, Opened};
 use crate::forgetting::Forgetting;
 use crate::latency::Latency;
 use crate::miss_reasons::MissReasons;
@@ -40,8 +40,8 @@ pub(crate) struct Node {
     pub(crate) store: Store,
     /// The flash tier, which takes items evicted from memory.
     pub(crate) flash: Option<Arc<Drives>>,
-    /// The `--persist` folder, where the store survives a restart.
-    pub(crate) folder: Option<PersistDir>,
+    /// The `--persist` directory, where the store survives a restart.
+    pub(crate) directory: Option<PersistDir>,
     /// Identifies the cache contents across restarts. Routers read the id and generation from `stats`.
     pub(crate) identity: Identity,
     /// The time source. Only [`Node::read_clock`] reads it, and other code uses the cached time.
@@ -110,7 +110,7 @@ pub(crate) struct Listener {
     pub(crate) address: String,
 }
 
-/// Why a file or folder named in the configuration cannot be used.
+/// Why a file or directory named in the configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// A TLS certificate or key file cannot be loaded.
@@ -130,10 +130,10 @@ pub enum NodeError {
     /// The file with the cluster's shared secret cannot be loaded.
     #[error("cluster-key: {0}")]
     ClusterKey(#[from] TokenError),
-    /// The `--persist` folder cannot be used.
+    /// The `--persist` directory cannot be used.
     #[error(transparent)]
     Persist(#[from] PersistError),
-    /// A folder with saved items cannot be used.
+    /// A directory with saved items cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
 }
@@ -227,7 +227,7 @@ impl Node {
             flash,
             persist,
             identity,
-        } = folders::open::<NodeError>(&config, &store_config, &moment, start)?;
+        } = directories::open::<NodeError>(&config, &store_config, &moment, start)?;
         store.report_evictions_to(&(Arc::clone(&watchers) as Arc<dyn EvictionListener>));
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
         let connection_memory = ConnectionMemory::new(config.connection_memory_bytes);
@@ -235,7 +235,7 @@ impl Node {
             miss_reasons: MissReasons::new(store.seconds(now)),
             store,
             flash,
-            folder: persist,
+            directory: persist,
             identity,
             clock,
             now: AtomicU64::new(now.0),
@@ -277,7 +277,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Saves the store to the `--persist` folder or to flash, if configured. The store must no longer be in
+    /// Saves the store to the `--persist` directory or to flash, if configured. The store must no longer be in
     /// use.
     pub(crate) fn save(&self) -> Result<(), NodeError> {
         self.save_at(Moment {
@@ -288,13 +288,13 @@ impl Node {
 
     /// Like `save`, with the machine's clocks at `moment`.
     pub(crate) fn save_at(&self, moment: Moment) -> Result<(), NodeError> {
-        if self.flash.is_some() || self.folder.is_some() {
+        if self.flash.is_some() || self.directory.is_some() {
             self.forgetting.finish(&self.store, self.flash.as_deref());
         }
-        let items = (&self.store, self.flash.as_deref(), self.folder.as_ref());
+        let items = (&self.store, self.flash.as_deref(), self.directory.as_ref());
         let times = (self.clock.now(), moment);
         let run = self.routers.own_run(rand::random);
-        folders::save(&self.config, items, (self.identity, run), times)
+        directories::save(&self.config, items, (self.identity, run), times)
     }
 
     /// Whether `hearth list` and `hearth forget` are allowed. A selection can have all keys, so they would get around

@@ -28,8 +28,8 @@ const AGES_MAX: usize = 360;
 /// Records the node's history for the dashboard charts.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// The `--persist` folder, where the history is saved.
-    folder: Option<PathBuf>,
+    /// The `--persist` directory, where the history is saved.
+    directory: Option<PathBuf>,
     recorded: Mutex<Recorded>,
 }
 
@@ -94,11 +94,14 @@ fn counted(totals: &Totals) -> Counted {
 }
 
 impl Recorder {
-    /// Continues the history saved in the `--persist` folder, if any.
+    /// Continues the history saved in the `--persist` directory, if any.
     pub(crate) fn new(node: &Node) -> Self {
-        let folder = node.folder.as_ref().map(|folder| folder.path().to_owned());
+        let directory = node
+            .directory
+            .as_ref()
+            .map(|directory| directory.path().to_owned());
         let now = node.now().0;
-        let loaded = folder.as_deref().map(history::load).transpose();
+        let loaded = directory.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
             warn!(%error, "cannot read the file `history` in the --persist directory: the charts start empty");
             None
@@ -116,7 +119,7 @@ impl Recorder {
         let mut history = loaded.unwrap_or_default();
         history.mark(now, Tone::Plain, text);
         Self {
-            folder,
+            directory,
             recorded: Mutex::new(Recorded {
                 history,
                 has_past,
@@ -183,8 +186,8 @@ impl Recorder {
         let now = node.now().0;
         let mut recorded = self.recorded.lock();
         recorded.saved_at = now;
-        if let Some(folder) = &self.folder
-            && let Err(error) = history::save(folder, &recorded.history)
+        if let Some(directory) = &self.directory
+            && let Err(error) = history::save(directory, &recorded.history)
         {
             warn!(%error, "cannot write the file `history` in the --persist directory: the next start loses the charts");
         }

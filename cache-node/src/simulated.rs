@@ -11,8 +11,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::clients::ReplyLimit;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::directories::Identity;
 use crate::execute::Context;
-use crate::folders::Identity;
 use crate::node::{Node, Secrets};
 use crate::session::stream::StreamProgress;
 use crate::session::{Next, Session};
@@ -29,7 +29,7 @@ pub struct Process {
     rng: SmallRng,
 }
 
-/// The items that a simulated node saved at a clean shutdown, in place of a `--persist` folder.
+/// The items that a simulated node saved at a clean shutdown, in place of a `--persist` directory.
 #[derive(Debug, Clone)]
 pub struct Saved {
     identity: Identity,

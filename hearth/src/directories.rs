@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn former_items_stay_only_if_they_are_named_in_use_or_behind_a_link() {
-        let folder = tempfile::tempdir().unwrap();
-        let [items, link] = ["items", "link"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [items, link] = ["items", "link"].map(|name| directory.path().join(name));
         let off = Some(Path::new("off"));
         assert!(!remove_unused(&items, off).unwrap());
         fs::create_dir(&items).unwrap();

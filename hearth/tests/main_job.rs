@@ -10,10 +10,10 @@ const SCENARIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/short-demo.to
 
 /// Runs the scenario with real processes. Its thresholds allow no error, and no wrong or old value.
 fn lost_hits(setting: &str) -> u64 {
-    let folder = tempfile::tempdir().expect("a scratch folder");
+    let directory = tempfile::tempdir().expect("a scratch folder");
     let run = Command::new(env!("CARGO_BIN_EXE_hearth"))
         .args(["run", SCENARIO, "--set", setting, "--json"])
-        .current_dir(folder.path())
+        .current_dir(directory.path())
         .output()
         .expect("hearth starts");
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));

@@ -31,7 +31,7 @@ pub fn utc_text(unix_seconds: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// Formats a Unix time for use in a folder name, such as `20261122T032947Z`.
+/// Formats a Unix time for use in a directory name, such as `20261122T032947Z`.
 #[must_use]
 pub fn utc_stamp(unix_seconds: u64) -> String {
     utc_text(unix_seconds).replace(['-', ':'], "")

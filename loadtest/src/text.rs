@@ -161,10 +161,10 @@ mod tests {
 
     #[test]
     fn why_a_file_cannot_be_read_is_said_in_words() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("a");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("a");
         assert_eq!(read(&file, 10), Err("no such file".to_owned()));
-        assert!(read(folder.path(), 10).unwrap_err().contains("directory"));
+        assert!(read(directory.path(), 10).unwrap_err().contains("directory"));
         std::fs::write(&file, b"a\nb\xff").unwrap();
         assert!(read(&file, 10).unwrap_err().contains("line 2"));
         assert!(read(&file, 3).unwrap_err().contains("larger"));

@@ -147,11 +147,11 @@ fn flowing(text: &str) -> String {
 #[test]
 #[ignore = "needs chromium"]
 fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_terminal() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("replace.toml"), SCENARIO).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("replace.toml"), SCENARIO).unwrap();
     let run = Command::new(env!("CARGO_BIN_EXE_loadtest"))
         .args(["run", "replace.toml", "--view", "quiet"])
-        .current_dir(folder.path())
+        .current_dir(directory.path())
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&run.stdout).into_owned();
@@ -165,7 +165,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
         "{printed}"
     );
 
-    let runs = folder.path().join("runs");
+    let runs = directory.path().join("runs");
     let mut pages: Vec<_> = std::fs::read_dir(&runs)
         .unwrap()
         .map(|entry| entry.unwrap().path().join("report.html"))

@@ -108,8 +108,8 @@ const ROUTES: [&str; 16] = [
 #[test]
 fn a_request_to_one_server_allocates_nothing() {
     let servers = [server(), server()];
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("config.json");
+    let directory = tempfile::tempdir().expect("a folder");
+    let config = directory.path().join("config.json");
     for route in ROUTES {
         let [a, b] = servers;
         let pools = format!(r#"{{"A": {{"servers": ["{a}"]}}, "B": {{"servers": ["{b}"]}}}}"#);

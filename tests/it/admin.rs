@@ -107,8 +107,8 @@ fn a_port_that_others_can_reach_takes_changes_with_a_token_only() {
     assert!(status == 403 && body.contains("--admin-token"), "{status} {body}");
     assert_eq!(scrape::get(open.admin(), "/topology").0, 200);
 
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("token");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("token");
     fs::write(&file, format!("{SECRET}\n")).expect("written");
     let file = file.display().to_string();
     for address in ["0.0.0.0:0", "127.0.0.1:0"] {
@@ -127,8 +127,8 @@ fn a_port_that_others_can_reach_takes_changes_with_a_token_only() {
 
 #[test]
 fn a_router_with_a_token_is_taken_over_by_one_that_knows_it() {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("token");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("token");
     fs::write(&file, SECRET).expect("written");
     let file = file.display().to_string();
     let mut old = router(&["--admin", "127.0.0.1:0", "--admin-token", &file]);

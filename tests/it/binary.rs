@@ -232,8 +232,8 @@ fn a_router_translates_every_exchange_for_memcached() {
 
 #[test]
 fn sasl_logins_match_memcached() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let users = folder.path().join("users");
+    let directory = tempfile::tempdir().expect("a folder");
+    let users = directory.path().join("users");
     fs::write(&users, "user@vm:pass\n").expect("a file of users");
     let users = users.to_str().expect("a path in UTF-8");
     let node = Process::start(Program::CacheNode, &["-S", "-Y", users]);

@@ -14,7 +14,7 @@ use tests::{
 struct House {
     router: Process,
     nodes: Vec<Process>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl House {
@@ -23,8 +23,8 @@ impl House {
         let nodes: Vec<Process> = (0..3)
             .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
             .collect();
-        let folder = TempDir::new().expect("a scratch folder");
-        let vars_file = folder.path().join("vars.json");
+        let directory = TempDir::new().expect("a scratch folder");
+        let vars_file = directory.path().join("vars.json");
         fs::write(&vars_file, vars).expect("the variables are written");
         let vars_file = vars_file.to_str().expect("a plain path");
         let config = config([0, 1, 2].map(|index: usize| nodes[index].addr()));
@@ -37,9 +37,9 @@ impl House {
             "50ms",
         ];
         Self {
-            router: Process::start_router(folder.path(), &config, &args),
+            router: Process::start_router(directory.path(), &config, &args),
             nodes,
-            folder,
+            directory,
         }
     }
 
@@ -55,7 +55,7 @@ impl House {
 
     /// Replaces the runtime variables file atomically, as an editor does.
     fn set_vars(&self, vars: &str) {
-        files::replace(&self.folder.path().join("vars.json"), vars);
+        files::replace(&self.directory.path().join("vars.json"), vars);
     }
 }
 

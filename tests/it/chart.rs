@@ -47,7 +47,7 @@ pub(crate) fn lists(rendered: &str) -> Vec<Vec<String>> {
 
 struct Chart {
     lists: Vec<Vec<String>>,
-    folder: TempDir,
+    directory: TempDir,
     api: Api,
 }
 
@@ -60,7 +60,7 @@ impl Chart {
     }
 
     fn file(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     /// Rewrites the addresses and paths in a command line of the chart for running locally.
@@ -115,7 +115,7 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     };
     let chart = Chart {
         lists: lists(&rendered),
-        folder: TempDir::new().expect("a scratch folder"),
+        directory: TempDir::new().expect("a scratch folder"),
         api: Api::start(&[]),
     };
     let mut nodes: Vec<Process> = (0..NODES).map(|_| chart.node()).collect();

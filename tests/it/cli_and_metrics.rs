@@ -336,8 +336,8 @@ fn reply_metrics_are_split_by_pool_and_operation() {
         },
         "route": {"type": "PrefixSelectorRoute", "policies": {"p:": "PoolRoute|pages", "q:": "PoolRoute|again"}, "wildcard": "PoolRoute|users"},
     });
-    let folder = tempfile::TempDir::new().expect("a folder");
-    let file = folder.path().join("config.json");
+    let directory = tempfile::TempDir::new().expect("a folder");
+    let file = directory.path().join("config.json");
     fs::write(&file, config.to_string()).expect("a written file");
     let router = Process::start(Program::Router, &["-c", file.to_str().expect("a path")]);
     let mut client = Client::connect(router.addr());
@@ -473,8 +473,8 @@ fn a_thousand_idle_connections_are_cheap_and_leave_nothing_behind() {
 
 #[test]
 fn a_config_with_a_mistake_says_where_it_is() {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let path = folder.path().join("router.json");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    let path = directory.path().join("router.json");
     let refused = |text: &str, says: &[&str]| {
         fs::write(&path, text).expect("the config is written");
         let path = path.to_str().expect("a plain path");

@@ -142,8 +142,8 @@ const LOGGING_IN: [&str; 7] = [
 #[test]
 #[ignore = "needs client libraries"]
 fn clients_log_in() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let users = folder.path().join("users");
+    let directory = tempfile::tempdir().expect("a folder");
+    let users = directory.path().join("users");
     fs::write(&users, "me@web1:secret\n").expect("a file of users");
     let users = users.to_str().expect("a path in UTF-8");
     let node = Process::start(Program::CacheNode, &["-Y", users]);

@@ -168,8 +168,8 @@ pub(crate) fn filled(text: &str) -> String {
 
 /// Every dashboard, by its file's name.
 pub(crate) fn dashboards() -> Vec<(String, Value)> {
-    let folder = ops().join("grafana/dashboards");
-    let mut all: Vec<PathBuf> = fs::read_dir(&folder)
+    let directory = ops().join("grafana/dashboards");
+    let mut all: Vec<PathBuf> = fs::read_dir(&directory)
         .expect("the folder of dashboards")
         .map(|entry| entry.expect("an entry").path())
         .collect();
@@ -320,12 +320,12 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 3, &[]);
     let load = load(&cluster);
     // Add a replicated cluster, because only its router exports the metrics of pending deletes and the state
-    // folder.
+    // directory.
     let replicas = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &[]);
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
     let here = Process::start(Program::CacheNode, &["-t", "1"]);
     let config = crate::regions::manuals_file(&[here.addr()], &[tests::ports::unused_address()]);
-    let of_region = Process::start_router(folder.path(), &config.to_string(), &["-t", "1"]);
+    let of_region = Process::start_router(directory.path(), &config.to_string(), &["-t", "1"]);
     // Only a member, or a router like it, has the metrics of a coordinator and of local reads.
     let (state, zoned) = (
         tempfile::tempdir().expect("a directory"),
@@ -501,12 +501,16 @@ fn dashboards_have_the_status_page_charts_in_order_and_annotations() {
 #[test]
 #[ignore = "needs prometheus and promtool"]
 fn alerts_fire_when_they_should_and_not_before() {
-    let folder = ops().join("prometheus");
+    let directory = ops().join("prometheus");
     for args in [
         ["test", "rules", "rules/tests/alerts.yml"].as_slice(),
         &["check", "config", "prometheus.yml"],
     ] {
-        let Ok(output) = Command::new("promtool").args(args).current_dir(&folder).output() else {
+        let Ok(output) = Command::new("promtool")
+            .args(args)
+            .current_dir(&directory)
+            .output()
+        else {
             return crate::skipped("the alerts", "no promtool on PATH");
         };
         let found = [output.stdout, output.stderr].concat();

@@ -161,11 +161,11 @@ fn create(database: &Database) -> Sql {
     sql
 }
 
-/// Starts a router that reads the log of the database, with a Unix socket `NUMBER.sock` in the folder.
-pub(crate) fn router(folder: &Path, number: usize, rules_text: &str, more: &[&str], url: &str) -> Process {
-    let rules = folder.join("rules.toml");
+/// Starts a router that reads the log of the database, with a Unix socket `NUMBER.sock` in the directory.
+pub(crate) fn router(directory: &Path, number: usize, rules_text: &str, more: &[&str], url: &str) -> Process {
+    let rules = directory.join("rules.toml");
     fs::write(&rules, rules_text).expect("written");
-    let path = |name: String| folder.join(name).display().to_string();
+    let path = |name: String| directory.join(name).display().to_string();
     let (socket, state) = (path(format!("{number}.sock")), path(format!("state{number}")));
     let rules = rules.display().to_string();
     let args = [
@@ -203,7 +203,7 @@ fn no_old_values(kind: Kind, seed: u64) {
         Ok(database) => database,
         Err(why) => return crate::skipped(&format!("{kind:?}"), &why),
     };
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let servers = nodes.each_ref().map(|node| node.addr().to_string()).join(",");
     let mut sql = create(&database);
@@ -212,7 +212,7 @@ fn no_old_values(kind: Kind, seed: u64) {
     }
     let routers = [0, 1].map(|number| {
         router(
-            folder.path(),
+            directory.path(),
             number,
             RULES,
             &["--sharded", &servers],
@@ -220,7 +220,7 @@ fn no_old_values(kind: Kind, seed: u64) {
         )
     });
     wait_for_a_reader(&routers);
-    let sockets = [0, 1].map(|number| folder.path().join(format!("{number}.sock")));
+    let sockets = [0, 1].map(|number| directory.path().join(format!("{number}.sock")));
 
     let stop = AtomicBool::new(false);
     let mut mails: Vec<String> = (0..ROWS).map(|id| format!("m{id}.0@x")).collect();
@@ -289,10 +289,10 @@ fn a_rule_that_postgresql_cannot_serve_is_reported() {
         Ok(database) => database,
         Err(why) => return crate::skipped("PostgreSQL", &why),
     };
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     create(&database);
     let router = router(
-        folder.path(),
+        directory.path(),
         0,
         RULES,
         &["--sharded", "127.0.0.1:1"],

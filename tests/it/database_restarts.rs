@@ -173,13 +173,13 @@ struct Cluster {
     routers: Vec<Process>,
     servers: Vec<Process>,
     layout: &'static str,
-    folder: TempDir,
+    directory: TempDir,
 }
 
-fn start_server(folder: &Path, number: usize, port: u16) -> Process {
+fn start_server(directory: &Path, number: usize, port: u16) -> Process {
     let (port, items) = (
         port.to_string(),
-        folder.join(format!("items{number}")).display().to_string(),
+        directory.join(format!("items{number}")).display().to_string(),
     );
     let args = [
         "-l",
@@ -212,15 +212,15 @@ impl Cluster {
         for id in 0..ROWS {
             sql.query(&format!("INSERT INTO shop.users VALUES ({id}, 'm{id}@x')"));
         }
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let mut cluster = Self {
             servers: (0..2)
-                .map(|number| start_server(folder.path(), number, 0))
+                .map(|number| start_server(directory.path(), number, 0))
                 .collect(),
             database,
             routers: Vec::new(),
             layout,
-            folder,
+            directory,
         };
         cluster.routers = (0..2).map(|number| cluster.start_router(number)).collect();
         wait_for_a_reader(&cluster.routers);
@@ -243,12 +243,12 @@ impl Cluster {
             "--connect-timeout",
             "300ms",
         ];
-        router(self.folder.path(), number, RULES, &more, &self.database.url())
+        router(self.directory.path(), number, RULES, &more, &self.database.url())
     }
 
     fn sockets(&self) -> Vec<PathBuf> {
         (0..2)
-            .map(|number| self.folder.path().join(format!("{number}.sock")))
+            .map(|number| self.directory.path().join(format!("{number}.sock")))
             .collect()
     }
 
@@ -272,7 +272,7 @@ impl Cluster {
                 let port = self.servers[number].addr().port();
                 end(&mut self.servers[number], signal);
                 applications.go_on(updates);
-                self.servers[number] = start_server(self.folder.path(), number, port);
+                self.servers[number] = start_server(self.directory.path(), number, port);
             }
             Restart::Freeze(number) => {
                 self.servers[number].freeze();

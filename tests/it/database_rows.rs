@@ -17,7 +17,7 @@ struct Setting {
     client: Client,
     router: Process,
     _server: Process,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Setting {
@@ -27,12 +27,12 @@ impl Setting {
         for table in tables {
             sql.query(table);
         }
-        let (server, folder) = (
+        let (server, directory) = (
             Process::start(Program::CacheNode, &["-t", "1"]),
             TempDir::new().expect("a scratch folder"),
         );
         let more = ["--sharded", &server.addr().to_string()];
-        let router = router(folder.path(), 0, rules, &more, &database.url());
+        let router = router(directory.path(), 0, rules, &more, &database.url());
         wait_for_a_reader(std::slice::from_ref(&router));
         Ok(Self {
             client: Client::connect(router.addr()),
@@ -40,7 +40,7 @@ impl Setting {
             sql,
             router,
             _server: server,
-            _folder: folder,
+            _directory: directory,
         })
     }
 

@@ -117,10 +117,10 @@ fn the_database_is_verified(kind: Kind) {
             Kind::MariaDb => ("mysql", "shop"),
         };
         let start = |host: &str, settings: &str, more: &[&str]| {
-            let folder = TempDir::new().expect("a scratch folder");
+            let directory = TempDir::new().expect("a scratch folder");
             let url = format!("{scheme}://cache:secret@{host}/{name}?{settings}");
             let more = [&["--sharded", &server], more].concat();
-            (router(folder.path(), 0, RULES, &more, &url), folder)
+            (router(directory.path(), 0, RULES, &more, &url), directory)
         };
         let [root, stranger] = ["root.pem", "stranger.pem"].map(cert);
 
@@ -140,7 +140,7 @@ fn the_database_is_verified(kind: Kind) {
             ("127.0.0.2", "sslmode=require".to_owned(), vec![]),
             ("127.0.0.2", String::new(), vec![]),
         ] {
-            let (router, _folder) = start(host, &settings, &more);
+            let (router, _directory) = start(host, &settings, &more);
             wait_for_a_reader(std::slice::from_ref(&router));
             let mut client = Client::connect(router.addr());
             client.set("user:7", "old");
@@ -164,7 +164,7 @@ fn the_database_is_verified(kind: Kind) {
             ),
             ("localhost", "sslmode=disable".to_owned(), ""),
         ] {
-            let (router, _folder) = start(host, &settings, &[]);
+            let (router, _directory) = start(host, &settings, &[]);
             let error = eventually(TIMEOUT, "the router says what is wrong", || error(&router));
             assert!(error.contains(part), "{error}");
         }

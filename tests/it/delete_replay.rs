@@ -154,8 +154,8 @@ fn refusing(busy: &Arc<AtomicBool>, set_error: &'static str) -> FakeServer {
 
 #[test]
 fn a_delete_that_the_server_refuses_is_pending() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let state = folder.path().display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let state = directory.path().display().to_string();
     let durable = ["--state", &state, "--replica-read-lease", "0ms"];
     for (more, reply) in [(&durable[..], "NOT_FOUND"), (&[], "SERVER_ERROR out of memory")] {
         let busy = Arc::new(AtomicBool::new(true));

@@ -25,7 +25,7 @@ pub(crate) struct Dns {
     program: PathBuf,
     addr: SocketAddr,
     pub ttl_seconds: u32,
-    folder: TempDir,
+    directory: TempDir,
     child: Option<Child>,
 }
 
@@ -33,9 +33,9 @@ impl Dns {
     /// Starts dnsmasq. If it is not installed, reports the test as skipped and returns `None`.
     pub(crate) fn start(records: &[&str]) -> Option<Self> {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-        let Some(program) = folders
-            .map(|folder| folder.join("dnsmasq"))
+        let directories = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+        let Some(program) = directories
+            .map(|directory| directory.join("dnsmasq"))
             .find(|path| path.is_file())
         else {
             crate::skipped("names", "there is no dnsmasq on PATH");
@@ -52,7 +52,7 @@ impl Dns {
             program,
             addr,
             ttl_seconds: 1,
-            folder: TempDir::new().expect("a scratch folder"),
+            directory: TempDir::new().expect("a scratch folder"),
             child: None,
         };
         dns.tell(records);
@@ -62,14 +62,14 @@ impl Dns {
     /// Restarts dnsmasq with these records: `host-record=NAME,ADDR` and `srv-host=NAME,TARGET,PORT`.
     pub(crate) fn tell(&mut self, records: &[&str]) {
         self.stop();
-        let file = self.folder.path().join("dnsmasq.conf");
+        let file = self.directory.path().join("dnsmasq.conf");
         let fixed = format!(
             "port={}\nlisten-address={}\nbind-interfaces\nno-resolv\nno-hosts\nlocal=/svc.test/\nlocal-ttl={}\nuser=root\n\
              pid-file={}\n",
             self.addr.port(),
             self.addr.ip(),
             self.ttl_seconds,
-            self.folder.path().join("pid").display()
+            self.directory.path().join("pid").display()
         );
         std::fs::write(&file, fixed + &records.join("\n") + "\n").expect("written");
         let child = Command::new(&self.program)

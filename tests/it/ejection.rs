@@ -39,9 +39,9 @@ fn router(nodes: &[Process]) -> Process {
             "route": "PoolRoute|main"}}"#,
         servers.join(", ")
     );
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let args = [&DEFAULT_TIMEOUTS[..], &["-t", "2", "--disable-reload-configs"]].concat();
-    Process::start_router(folder.path(), &config, &args)
+    Process::start_router(directory.path(), &config, &args)
 }
 
 #[test]

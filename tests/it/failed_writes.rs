@@ -38,17 +38,17 @@ const WRITES: [(&str, &str); 15] = [
     ("md k Oecho", "NF Oecho"),
 ];
 
-fn router_with_state(folder: &TempDir, args: &[&str]) -> Process {
-    let state = folder.path().display().to_string();
+fn router_with_state(directory: &TempDir, args: &[&str]) -> Process {
+    let state = directory.path().display().to_string();
     router(&[&DEFAULT_TIMEOUTS[..], args, &["--state", &state]].concat())
 }
 
 #[test]
 fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
     for (setting, answered) in [("error", 0), ("not-stored", 3), ("miss", WRITES.len())] {
-        let (mut servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
+        let (mut servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
         let args = ["--sharded", &server_list(&servers), "--set-errors", setting];
-        let router = router_with_state(&folder, &args);
+        let router = router_with_state(&directory, &args);
         let mut client = Client::behind_router(router.addr());
         client.set("k", "1");
         servers[0].kill();
@@ -84,9 +84,9 @@ fn a_refused_set_costs_no_newer_value_whichever_routing_prefix_names_the_item() 
         "pools": {"a": {"servers": [servers[0].addr()]}, "b": {"servers": [servers[1].addr()]}},
         "routes": [route("/quick/a/", "a", 20), route("/slow/a/", "a", 300), route("/slow/b/", "b", 300)],
     });
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let router = router_with_state(
-        &folder,
+        &directory,
         &["-c", &config.to_string(), "--route-prefix", "/quick/a/"],
     );
     let mut client = Client::behind_router(router.addr());
@@ -169,7 +169,7 @@ fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_che
 #[test]
 #[ignore = "slow"]
 fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
-    let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let (mut servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
     let args = [
         "--sharded",
         &server_list(&servers),
@@ -178,7 +178,7 @@ fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
         "--replica-read-lease",
         "0ms",
     ];
-    let router = router_with_state(&folder, &args);
+    let router = router_with_state(&directory, &args);
     let is_well = || match hearth(&router, "status") {
         (0, _) => Ok(()),
         (_, text) => Err(text),

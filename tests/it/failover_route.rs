@@ -24,16 +24,16 @@ fn failover_from(first: &FakeServer, around: &str, args: &[&str]) -> (Process, P
         node.addr(),
         around.replace("FAILOVER", failover)
     );
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let args = [&["-t", "1"], args].concat();
-    let router = Process::start_router(folder.path(), &config, &args);
-    (router, node, folder)
+    let router = Process::start_router(directory.path(), &config, &args);
+    (router, node, directory)
 }
 
 #[test]
 fn a_server_error_reply_fails_over_for_one_key_and_for_many() {
     let broken = FakeServer::start(|_, stream| stream.write_all(b"SERVER_ERROR out of order\r\n"));
-    let (router, _node, _folder) = failover_from(&broken, "FAILOVER", &[]);
+    let (router, _node, _directory) = failover_from(&broken, "FAILOVER", &[]);
     let mut client = Client::connect(router.addr());
     client.exchange("get a\r\n", "VALUE a 0 1\r\nA\r\nEND\r\n");
     client.exchange(
@@ -51,7 +51,7 @@ fn a_hanging_server_gets_one_request_and_costs_one_timeout() {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let hung = FakeServer::start(|_, _| Ok(()));
     let args = ["--server-timeout", "2s", "--timeouts-until-tko", "1000"];
-    let (router, _node, _folder) = failover_from(&hung, "FAILOVER", &args);
+    let (router, _node, _directory) = failover_from(&hung, "FAILOVER", &args);
     let mut client = Client::connect(router.addr());
     let asked = clock::now();
     client.exchange("get a\r\n", "VALUE a 0 1\r\nA\r\nEND\r\n");
@@ -68,7 +68,7 @@ fn a_failed_over_request_uses_one_rate_limit_token() {
     let broken = FakeServer::start(|_, stream| stream.write_all(b"SERVER_ERROR out of order\r\n"));
     let limited = r#"{"type": "RateLimitRoute", "target": FAILOVER,
                       "rates": {"gets_rate": 0.0001, "gets_burst": 5}}"#;
-    let (router, _node, _folder) = failover_from(&broken, limited, &[]);
+    let (router, _node, _directory) = failover_from(&broken, limited, &[]);
     let mut client = Client::connect(router.addr());
     let answered = (0..10).filter(|_| client.get("a").is_some()).count();
     assert_eq!(answered, 5);

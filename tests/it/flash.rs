@@ -18,8 +18,8 @@ use tests::{
 
 const EXIT_DEADLINE: Duration = Duration::from_secs(60);
 
-fn start(folder: &Path, args: &[&str]) -> Process {
-    let flash = format!("{}:64m", folder.display());
+fn start(directory: &Path, args: &[&str]) -> Process {
+    let flash = format!("{}:64m", directory.display());
     let all = [&["-m", "8", "-t", "2", "-v", "--flash", &flash], args].concat();
     Process::start(Program::CacheNode, &all)
 }
@@ -67,8 +67,8 @@ fn held(process: &Process) -> usize {
 #[test]
 #[ignore = "slow"]
 fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = start(folder.path(), &[]);
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = start(directory.path(), &[]);
     fill(&node);
     // Sets do not wait for the drive, so a slow drive can lose some items while they are being written.
     let before = held(&node);
@@ -78,7 +78,7 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     assert_eq!(client.ask("delete key7"), "DELETED");
     stop(&mut node);
 
-    let mut node = start(folder.path(), &[]);
+    let mut node = start(directory.path(), &[]);
     let mut client = Client::connect(node.addr());
     let after = client.stat("curr_items");
     assert!(
@@ -101,14 +101,14 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     fill(&node);
     node.kill();
 
-    let node = start(folder.path(), &[]);
+    let node = start(directory.path(), &[]);
     assert_eq!(held(&node), 0, "after a crash nothing can be trusted");
 }
 
 #[test]
 fn items_on_flash_are_counted_from_the_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = start(folder.path(), &[]);
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = start(directory.path(), &[]);
     let mut client = Client::connect(node.addr());
     for key in ["a", "b", "c"] {
         client.set(key, "value");
@@ -117,7 +117,7 @@ fn items_on_flash_are_counted_from_the_start() {
 
     // The restarted node must count its items on flash. A router drops the pending deletes of a restarted
     // node that reports no items.
-    let node = start(folder.path(), &[]);
+    let node = start(directory.path(), &[]);
     let mut client = Client::connect(node.addr());
     assert_eq!(client.stat("curr_items"), 3);
     assert_eq!(client.stats("items")["items:1:number"], "3");
@@ -139,9 +139,9 @@ fn identity(node: &Process) -> [u64; 3] {
 
 #[test]
 fn the_contents_id_stays_exactly_as_long_as_the_items() {
-    let folder = tempfile::tempdir().unwrap();
-    let [persist, flash] = ["one", "both"].map(|name| folder.path().join(name).display().to_string());
-    let [ssd, file] = ["a", "b"].map(|name| format!("ext_path={}/{name}:16m", folder.path().display()));
+    let directory = tempfile::tempdir().unwrap();
+    let [persist, flash] = ["one", "both"].map(|name| directory.path().join(name).display().to_string());
+    let [ssd, file] = ["a", "b"].map(|name| format!("ext_path={}/{name}:16m", directory.path().display()));
     let options: [&[&str]; 3] = [
         &["--persist", &persist],
         &["-o", &ssd],
@@ -166,8 +166,11 @@ fn the_contents_id_stays_exactly_as_long_as_the_items() {
 
 #[test]
 fn an_unusable_drive_is_refused_unless_it_is_optional() {
-    let folder = tempfile::tempdir().unwrap();
-    let missing = format!("ext_path={}/none/file:1G,ext_threads=4", folder.path().display());
+    let directory = tempfile::tempdir().unwrap();
+    let missing = format!(
+        "ext_path={}/none/file:1G,ext_threads=4",
+        directory.path().display()
+    );
     for more in ["--check-config", "-v"] {
         let (code, _told, log) = run_to_end(Program::CacheNode, &["-p", "0", "-o", &missing, more]);
         assert!(code == Some(2) && log.contains("none/file"), "{code:?} {log}");
@@ -240,11 +243,11 @@ fn read(node: &Process, versions: &Versions, seed: u64, ends: &AtomicBool) -> u6
 #[test]
 #[ignore = "slow"]
 fn no_client_reads_an_old_value_while_others_write_and_the_node_restarts() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let versions = Versions((0..KEYS * WRITERS).map(|_key| AtomicU64::new(0)).collect());
     let mut hits = 0;
     for round in 0..4 {
-        let mut node = start(folder.path(), &[]);
+        let mut node = start(directory.path(), &[]);
         let ends = AtomicBool::new(false);
         thread::scope(|scope| {
             for writer in 0..WRITERS {

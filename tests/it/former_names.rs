@@ -32,14 +32,14 @@ fn a_former_option_is_a_hidden_alias_of_the_current_one() {
 
 #[test]
 fn a_former_metric_has_the_samples_of_the_present_one() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("node.conf");
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("node.conf");
     std::fs::write(&file, "join = 127.0.0.1:1\n").expect("written");
     let file = file.display().to_string();
     let node = Process::start(Program::CacheNode, &["-t", "1", "--config", &file]);
     let (server, state) = (
         node.addr().to_string(),
-        folder.path().join("state").display().to_string(),
+        directory.path().join("state").display().to_string(),
     );
     let args = [
         "-t",

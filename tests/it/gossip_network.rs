@@ -53,13 +53,13 @@ fn replicas_nearby_are_read() {
     let machines = [(1, NO_TIME), (2, NO_TIME), (3, LONG)];
     let machines = machines.map(|(number, cable)| network.machine(number, cable));
     let mut nodes = machines.each_ref().map(|machine| node(machine, "0.0.0.0", SEEDS));
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
     let config = r#"{
         "pools": {"main": {"servers": ["gossip+default"]}},
         "route": {"type": "ReplicatedPoolRoute", "pool": "main", "read": "nearest"}
     }"#;
     here.on(|| {
-        let router = Process::start_router(folder.path(), config, &["-t", "1", "--gossip-seed", SEEDS]);
+        let router = Process::start_router(directory.path(), config, &["-t", "1", "--gossip-seed", SEEDS]);
         let addresses = [1, 2, 3].map(|number| SocketAddr::from(([10, 0, 0, number], 11211)));
         let names = addresses.map(|address| address.to_string());
         has_servers(&router, names.to_vec());

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 /// Runs the install script on a simulated machine without the test dependencies. `programs` are stub
 /// commands, as (name, shell script).
 fn install(programs: &[(&str, &str)]) -> (Option<i32>, String) {
-    let folder = TempDir::new().expect("a scratch folder");
-    let bin = folder.path().join("bin");
+    let directory = TempDir::new().expect("a scratch folder");
+    let bin = directory.path().join("bin");
     fs::create_dir(&bin).expect("a folder");
     // Put only basic shell tools on the PATH.
     for tool in ["bash", "dirname", "mkdir", "grep", "tail", "timeout", "cat", "rm"] {
@@ -25,7 +25,7 @@ fn install(programs: &[(&str, &str)]) -> (Option<i32>, String) {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("set");
     }
     for version in [10, 18] {
-        let programs = folder.path().join(format!("postgresql-{version}/bin"));
+        let programs = directory.path().join(format!("postgresql-{version}/bin"));
         fs::create_dir_all(&programs).expect("a folder");
         std::os::unix::fs::symlink(bin.join("cat"), programs.join("initdb")).expect("a link");
     }
@@ -33,7 +33,7 @@ fn install(programs: &[(&str, &str)]) -> (Option<i32>, String) {
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("install"))
         .args(["packages", "tools"])
         .env("PATH", &bin)
-        .env("CARGO_TARGET_DIR", folder.path())
+        .env("CARGO_TARGET_DIR", directory.path())
         .env_remove("HEARTH_TOOLS_DIR")
         .output()
         .expect("bash starts");
@@ -90,9 +90,9 @@ fn what_cannot_be_installed_is_named_with_the_reason() {
 
 #[test]
 #[ignore = "needs a shell"]
-fn a_download_that_breaks_is_repeated_in_a_clean_folder() {
+fn a_download_that_breaks_is_repeated_in_a_clean_directory() {
     let installed = ("dpkg-query", "echo install ok installed");
-    // The fifth argument is the folder.
+    // The fifth argument is the directory.
     let breaks_once = r#"
         [ -e "$5/conda-meta" ] && exit 1
         [ -e "$5.tried" ] && exit 0

@@ -20,7 +20,7 @@ const RULES: &str = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
 struct Cluster {
     servers: [Process; 2],
     routers: [Process; 2],
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
@@ -28,8 +28,8 @@ impl Cluster {
         let servers = [(); 2].map(|()| Process::start(program, &["-m", "64", "-t", "1"]));
         let addresses = servers.each_ref().map(|server| server.addr().to_string());
         let config = json!({"pools": {"main": {"servers": addresses, "copies": copies}}, "route": route});
-        let folder = TempDir::new().expect("a scratch folder");
-        let path = |name: &str| folder.path().join(name).display().to_string();
+        let directory = TempDir::new().expect("a scratch folder");
+        let path = |name: &str| directory.path().join(name).display().to_string();
         // Without the repeat, only a marker can stop a store after a TRUNCATE.
         fs::write(path("rules.toml"), format!("repeat_after = '0s'\n{RULES}")).expect("written");
         let routers = ["a", "b"].map(|name| {
@@ -49,7 +49,7 @@ impl Cluster {
         Self {
             servers,
             routers,
-            folder,
+            directory,
         }
     }
 
@@ -401,7 +401,7 @@ fn a_reload_of_the_rules_changes_which_keys_are_protected() {
     let mut keys = (0..).map(|number| format!("post:{number}"));
     for (settings, is_dropped) in [("", true), ("store_within = 'off'\n", false)] {
         let rules = format!("{settings}{}", RULES.replace("user:", "post:"));
-        fs::write(cluster.folder.path().join("rules.toml"), rules).expect("written");
+        fs::write(cluster.directory.path().join("rules.toml"), rules).expect("written");
         eventually(TIMEOUT, "the rules are read", || {
             let key = keys.next().expect("endless");
             client.get(&key);
@@ -424,9 +424,9 @@ fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
     if fs::metadata(&library).is_err() {
         return crate::skipped("a corrected clock", "no libfaketime");
     }
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let [clock, next, rules] =
-        ["clock", "next", "rules"].map(|it| folder.path().join(it).display().to_string());
+        ["clock", "next", "rules"].map(|it| directory.path().join(it).display().to_string());
     fs::write(&rules, format!("repeat_after = '0s'\n{RULES}")).expect("written");
     for offset in ["-300", "+300"] {
         fs::write(&clock, offset).expect("written");

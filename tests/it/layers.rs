@@ -1,17 +1,17 @@
 //! Checks that imports run one way.
 //!
-//! In no folder do two modules import each other, directly or through others. A name that a folder's `mod.rs`
+//! In no directory do two modules import each other, directly or through others. A name that a directory's `mod.rs`
 //! imports from one of its modules counts as that module's. Test code may import anything.
 //!
-//! Crates and the folders of [`LAYERED_FOLDERS`] also state their order: each paragraph of `mod` lines is a
+//! Crates and the directories of [`LAYERED_DIRECTORIES`] also state their order: each paragraph of `mod` lines is a
 //! layer, and a module imports only modules of earlier paragraphs. In a crate, that holds for test code too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders whose `mod.rs` lists layers, as their crate's `src` folder and their module path.
-const LAYERED_FOLDERS: [(&str, &[&str]); 1] = [("router/src", &["route"])];
+/// Directories whose `mod.rs` lists layers, as their crate's `src` directory and their module path.
+const LAYERED_DIRECTORIES: [(&str, &[&str]); 1] = [("router/src", &["route"])];
 
 /// Whether the check of layers also looks at the imports of test code.
 #[derive(Clone, Copy, PartialEq)]
@@ -22,14 +22,14 @@ enum TestCode {
 
 /// The names that lead from a crate's root to a module or an item.
 type ItemPath = Vec<String>;
-/// For each module of a folder, the other modules of that folder that it imports.
+/// For each module of a directory, the other modules of that directory that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The `src` folder of each crate.
+/// The `src` directory of each crate.
 fn crates() -> impl Iterator<Item = PathBuf> {
     let programs =
         ["protocol", "cache-node", "router", "loadtest", "hearth"].map(|name| workspace().join(name));
@@ -38,7 +38,7 @@ fn crates() -> impl Iterator<Item = PathBuf> {
     programs
         .into_iter()
         .chain(shared)
-        .map(|folder| folder.join("src"))
+        .map(|directory| directory.join("src"))
 }
 
 #[test]
@@ -50,15 +50,15 @@ fn modules_import_only_layers_below_them() {
 }
 
 #[test]
-fn folders_import_only_layers_below_them() {
-    for (src, folder) in LAYERED_FOLDERS {
-        let wrong = Modules::read(&workspace().join(src), TestCode::Skipped).upward_imports(folder);
-        assert!(wrong.is_empty(), "{src} {folder:?}: {wrong:#?}");
+fn directories_import_only_layers_below_them() {
+    for (src, directory) in LAYERED_DIRECTORIES {
+        let wrong = Modules::read(&workspace().join(src), TestCode::Skipped).upward_imports(directory);
+        assert!(wrong.is_empty(), "{src} {directory:?}: {wrong:#?}");
     }
 }
 
 #[test]
-fn no_folder_has_a_circle_of_imports() {
+fn no_directory_has_a_circle_of_imports() {
     for src in crates() {
         let wrong = Modules::read(&src, TestCode::Skipped).circles();
         assert!(wrong.is_empty(), "{}: {wrong:#?}", src.display());
@@ -145,19 +145,19 @@ impl Modules {
     }
 
     /// The imports between the modules of `folder`.
-    fn imports(&self, folder: &[String]) -> Imports {
-        let depth = folder.len();
+    fn imports(&self, directory: &[String]) -> Imports {
+        let depth = directory.len();
         let is_module = |name: &String| {
             self.0
-                .contains_key(&[folder, std::slice::from_ref(name)].concat())
+                .contains_key(&[directory, std::slice::from_ref(name)].concat())
         };
-        // For each name that the folder's `mod.rs` imports, find the submodule that defines it.
-        let own = paths_in(&self.0[folder], folder, "use ");
-        let own = own.iter().filter_map(|path| path.strip_prefix(folder));
+        // For each name that the directory's `mod.rs` imports, find the submodule that defines it.
+        let own = paths_in(&self.0[directory], directory, "use ");
+        let own = own.iter().filter_map(|path| path.strip_prefix(directory));
         let passed_on: BTreeMap<_, _> = own.filter_map(|path| path.last().zip(path.first())).collect();
         let mut imports = Imports::new();
         for (module, code) in &self.0 {
-            let Some([from, ..]) = module.strip_prefix(folder) else {
+            let Some([from, ..]) = module.strip_prefix(directory) else {
                 continue;
             };
             // In an inline test module, `super` is the file itself.
@@ -166,7 +166,7 @@ impl Modules {
                 paths_in(code, module, "crate::"),
                 paths_in(outside_tests, module, "super::"),
             ];
-            let inside = paths.iter().flatten().filter(|path| path.starts_with(folder));
+            let inside = paths.iter().flatten().filter(|path| path.starts_with(directory));
             let names = inside.filter_map(|path| path.get(depth));
             let modules = names.filter_map(|name| match is_module(name) {
                 true => Some(name),
@@ -179,9 +179,9 @@ impl Modules {
     }
 
     /// Lists each import between the modules of `folder` that does not go to a lower layer.
-    fn upward_imports(&self, folder: &[&str]) -> Vec<String> {
-        let folder: ItemPath = folder.iter().map(|name| (*name).to_owned()).collect();
-        let paragraphs = self.0[&folder].split("\n\n").enumerate();
+    fn upward_imports(&self, directory: &[&str]) -> Vec<String> {
+        let directory: ItemPath = directory.iter().map(|name| (*name).to_owned()).collect();
+        let paragraphs = self.0[&directory].split("\n\n").enumerate();
         let layers: BTreeMap<&str, usize> = paragraphs
             .flat_map(|(layer, text)| {
                 text.lines()
@@ -190,7 +190,7 @@ impl Modules {
             })
             .collect();
         let mut wrong = Vec::new();
-        for (from, imported) in self.imports(&folder) {
+        for (from, imported) in self.imports(&directory) {
             let upward = imported
                 .iter()
                 .filter(|to| layers[to.as_str()] >= layers[from.as_str()]);
@@ -199,19 +199,19 @@ impl Modules {
         wrong
     }
 
-    /// Lists each import that is part of a circle, in any folder.
+    /// Lists each import that is part of a circle, in any directory.
     fn circles(&self) -> Vec<String> {
-        let folders: BTreeSet<_> = self
+        let directories: BTreeSet<_> = self
             .0
             .keys()
             .filter_map(|module| Some(module.split_last()?.1))
             .collect();
         let mut wrong = Vec::new();
-        for folder in folders {
-            let imports = self.imports(folder);
+        for directory in directories {
+            let imports = self.imports(directory);
             for (from, imported) in &imports {
                 let circular = imported.iter().filter(|to| reaches(&imports, to, from));
-                wrong.extend(circular.map(|to| format!("{}: {from} imports {to}", folder.join("/"))));
+                wrong.extend(circular.map(|to| format!("{}: {from} imports {to}", directory.join("/"))));
             }
         }
         wrong

@@ -206,8 +206,8 @@ fn an_idle_connection_is_closed_when_a_timeout_is_set() {
 
 #[test]
 fn a_unix_socket_serves_like_a_port() {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let path = folder.path().join("node.sock");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    let path = directory.path().join("node.sock");
     let path_text = path.to_str().expect("a plain path");
     let node =
         Process::try_start(Program::CacheNode, &["-s", path_text]).unwrap_or_else(|error| panic!("{error}"));
@@ -254,10 +254,10 @@ fn a_long_line_of_keys_to_touch_is_served_and_costs_no_other_client_its_replies(
 #[test]
 #[cfg(target_os = "linux")]
 fn a_node_that_cannot_reserve_its_memory_says_so() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     for more in [
         &[][..],
-        &["--persist", folder.path().to_str().expect("a plain path")],
+        &["--persist", directory.path().to_str().expect("a plain path")],
     ] {
         let output = std::process::Command::new("/bin/sh")
             .args(["-c", r#"ulimit -v 2000000 && exec timeout 60 "$@""#, "sh"])

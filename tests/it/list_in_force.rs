@@ -40,8 +40,11 @@ fn entry(server: &Process) -> String {
 #[ignore = "restarts a router several times"]
 fn only_an_edit_of_the_list_and_post_reload_undo_a_replacement() {
     let [written, replacement, edited] = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
-    let folder = TempDir::new().expect("a folder");
-    let (path, state) = (folder.path().join("router.json"), folder.path().join("state"));
+    let directory = TempDir::new().expect("a folder");
+    let (path, state) = (
+        directory.path().join("router.json"),
+        directory.path().join("state"),
+    );
     let write = |edition: u64, server: &Process| {
         let pool =
             json!({"servers": [entry(server)], "hash": "rendezvous", "server_timeout": 30_000 + edition});

@@ -18,7 +18,7 @@ use crate::router_tls::cert;
 struct Traffic(Child);
 
 impl Traffic {
-    fn start(folder: &TempDir, nodes: &[Process], flags: &[&str]) -> Self {
+    fn start(directory: &TempDir, nodes: &[Process], flags: &[&str]) -> Self {
         let nodes: Vec<String> = nodes.iter().map(|node| node.addr().to_string()).collect();
         let scenario = format!(
             r#"name = "traffic"
@@ -27,12 +27,12 @@ impl Traffic {
             load = {{ rate = 3000, connections = 2, timeout = "30s" }}
             phase = [{{ name = "all", kind = "measure", duration = "10m" }}]"#
         );
-        fs::write(folder.path().join("traffic.toml"), scenario).expect("the scenario is written");
+        fs::write(directory.path().join("traffic.toml"), scenario).expect("the scenario is written");
         let mut command = Command::new(Program::Loadtest.locate().expect("loadtest"));
         command
             .args(["run", "traffic.toml", "--allow-writes", "--view", "quiet"])
             .args(flags);
-        let child = command.current_dir(folder).stdout(Stdio::null()).spawn();
+        let child = command.current_dir(directory).stdout(Stdio::null()).spawn();
         Self(child.expect("loadtest starts"))
     }
 }
@@ -68,8 +68,8 @@ pub(crate) fn forgive_lost_events(recording: &str) {
 
 #[test]
 fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let users = folder.path().join("users").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let users = directory.path().join("users").display().to_string();
     fs::write(&users, "ada:secret\n").expect("the users are written");
     let tls = format!(
         "ssl_chain_cert={},ssl_key={}",
@@ -81,11 +81,11 @@ fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
         &["-m", "8", "-t", "1", "-Z", "-o", &tls, "-Y", &users],
     )];
     let (address, ca) = (node[0].addr().to_string(), cert("root.pem"));
-    let file = folder.path().join("recording.csv").display().to_string();
+    let file = directory.path().join("recording.csv").display().to_string();
     let access = ["--tls-ca", &ca, "--login", &users];
     assert!(loadtest(&[&["forecast", "--servers", &address], &access[..2]], 1).contains("--login"));
 
-    let traffic = Traffic::start(&folder, &node, &access);
+    let traffic = Traffic::start(&directory, &node, &access);
     loadtest(
         &[
             &["record", "--nodes", &address, "--rows", "4000", "-o", &file],
@@ -104,12 +104,13 @@ fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
 #[test]
 #[ignore = "slow"]
 fn a_recording_of_one_server_carries_its_fleet_and_its_hash() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "2", "-t", "1"]));
     let [first, second] = nodes.each_ref().map(|node| node.addr().to_string());
-    let [file, users] = ["recording.csv", "users"].map(|name| folder.path().join(name).display().to_string());
+    let [file, users] =
+        ["recording.csv", "users"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&users, "ada:secret\n").expect("the users are written");
-    let traffic = Traffic::start(&folder, &nodes, &[]);
+    let traffic = Traffic::start(&directory, &nodes, &[]);
     let all = format!("{first},{second}");
     let record = [
         "record",
@@ -177,7 +178,7 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
     let named = ["a", "b", "c"].iter().zip(&servers);
     let named = Vec::from_iter(named.map(|(name, server)| format!("{name}={}", server.addr()))).join(",");
     let router = Process::start(Program::Router, &["--sharded", &named]);
-    let (mut client, folder) = (Client::connect(router.addr()), TempDir::new().expect("a folder"));
+    let (mut client, directory) = (Client::connect(router.addr()), TempDir::new().expect("a folder"));
     let keys = Vec::from_iter((0..300).map(|number| format!("user:{number}")));
     for key in &keys {
         client.set(key, "value");
@@ -190,7 +191,7 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
         ),
         ("named.csv", named, "placed with rendezvous"),
     ] {
-        let file = folder.path().join(file).display().to_string();
+        let file = directory.path().join(file).display().to_string();
         let args = ["--servers", &list, "--rows", "1000", "--for", "5m", "-o", &file];
         let said = std::thread::scope(|scope| {
             let record = scope.spawn(|| loadtest(&[&["record"], &args], 0));
@@ -207,14 +208,14 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
 #[ignore = "slow"]
 fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
-    let (list, folder) = (
+    let (list, directory) = (
         tests::cluster::server_list(&servers),
         TempDir::new().expect("a folder"),
     );
     let router = Process::start(Program::Router, &["--sharded", &list, "--copies", "2"]);
     let (mut client, file) = (
         Client::connect(router.addr()),
-        folder.path().join("mine.csv").display().to_string(),
+        directory.path().join("mine.csv").display().to_string(),
     );
     std::thread::scope(|scope| {
         let record = scope.spawn(|| {

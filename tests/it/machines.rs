@@ -18,22 +18,22 @@ use tests::{
 use crate::operator::hearth;
 use crate::operator_mistakes::{TIMEOUT, change, nodes, router};
 use crate::production::status_says;
-use crate::records::copy_folder;
+use crate::records::copy_directory;
 use crate::rejoining_servers::{KEYS, read, write};
 
 struct Site {
     servers: Vec<Process>,
-    folder: TempDir,
+    directory: TempDir,
     /// The admin address of the first router, which all others name.
     first: Option<SocketAddr>,
 }
 
 impl Site {
     fn start() -> (Self, [Process; 3]) {
-        let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+        let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
         let mut site = Self {
             servers,
-            folder,
+            directory,
             first: None,
         };
         let first = site.boot("first", None);
@@ -51,7 +51,7 @@ impl Site {
             None => "own".to_owned(),
         };
         let admin = admin.map_or_else(|| "127.0.0.1:0".to_owned(), |admin| admin.to_string());
-        let (list, state) = (server_list(&self.servers), self.folder.path().join(name));
+        let (list, state) = (server_list(&self.servers), self.directory.path().join(name));
         let state = state.to_str().expect("a plain path");
         let args = [
             "--sharded",
@@ -165,9 +165,10 @@ fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
     has_all_keys(&first, "kept");
     all_follow(&[&second, &third], &first, 1);
 
-    let [original, image] = ["first-reinstalled", "first-cloned"].map(|name| site.folder.path().join(name));
+    let [original, image] =
+        ["first-reinstalled", "first-cloned"].map(|name| site.directory.path().join(name));
     first.freeze();
-    copy_folder(&original, &image);
+    copy_directory(&original, &image);
     first.signal(rustix::process::Signal::CONT);
     let clone = site.boot("first-cloned", None);
     all_follow(&[&clone], &first, 1);
@@ -180,7 +181,7 @@ fn a_reinstalled_or_renumbered_coordinator_resumes_and_its_clone_follows() {
     });
 
     first.kill();
-    let renumbered = site.folder.path().join("first-renumbered");
+    let renumbered = site.directory.path().join("first-renumbered");
     fs::rename(original, renumbered).expect("a new name");
     let first = site.boot("first-renumbered", None);
     all_follow(&[&second, &third, &clone], &first, 1);
@@ -224,10 +225,10 @@ fn status_reports_two_coordinators_that_cannot_join() {
 
 #[test]
 fn a_stored_term_outlives_a_restart_whatever_the_option_says() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/router/role-1");
-    copy_folder(&stored, folder.path());
-    let state = folder.path().to_str().expect("a plain path");
+    copy_directory(&stored, directory.path());
+    let state = directory.path().to_str().expect("a plain path");
     let router = router(&[
         "--sharded",
         "a=127.0.0.1:26001",

@@ -14,8 +14,8 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// All Markdown files under `folder`.
-pub(crate) fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder") {
+pub(crate) fn pages(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             pages(&path, found);
@@ -172,8 +172,8 @@ fn each_configuration_of_the_manual_is_accepted() {
 }
 
 /// All files under `folder`, without those that links lead to.
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder)
+fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory)
         .expect("a folder")
         .map(|entry| entry.expect("an entry"))
     {
@@ -189,8 +189,8 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn pages_alerts_runbooks_and_messages_advise_no_program_but_hearth() {
     let (mut all, mut wrong) = (Vec::new(), Vec::new());
-    for folder in "ops/grafana ops/prometheus ops/runbook ops/config router/src/admin router/src/args cache-node/src/admin cache-node/src/config crates/charts crates/config-file/src crates/miss-reason crates/operator".split(' ') {
-        files(&root().join(folder), &mut all);
+    for directory in "ops/grafana ops/prometheus ops/runbook ops/config router/src/admin router/src/args cache-node/src/admin cache-node/src/config crates/charts crates/config-file/src crates/miss-reason crates/operator".split(' ') {
+        files(&root().join(directory), &mut all);
     }
     let commands = [
         "router -",

@@ -28,10 +28,10 @@ fn extstore_adds_to_the_evictions_and_not_to_the_memory() {
     if crate::lacks("memcached") {
         return;
     }
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a folder");
     let disk = format!(
         "ext_page_size=8,ext_wbuf_size=2,ext_item_age=1,ext_path={}/disk:64m",
-        folder.path().display()
+        directory.path().display()
     );
     let server = Process::start(Program::Memcached, &["-m", "32", "-o", &disk]);
     let (router, mut direct, mut keys) = (router_of(&server), Client::connect(server.addr()), 0..);

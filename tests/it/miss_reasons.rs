@@ -152,14 +152,14 @@ fn everyday_misses_have_their_reasons_before_memcached() {
 #[ignore = "slow"]
 fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let first = router(
         &servers,
         &[
             "--coordinator",
             "own",
             "--state",
-            folder.path().to_str().expect("a plain path"),
+            directory.path().to_str().expect("a plain path"),
         ],
     );
     let second = router(&servers, &["--coordinator", &format!("http://{}", first.admin())]);
@@ -284,8 +284,8 @@ fn stores_without_effect_count_as_none_and_are_named() {
 #[ignore = "slow"]
 fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
-    let folder = tempfile::tempdir().expect("a folder");
-    let state = ["--state", folder.path().to_str().expect("a plain path")];
+    let directory = tempfile::tempdir().expect("a folder");
+    let state = ["--state", directory.path().to_str().expect("a plain path")];
     let (mut first, users) = (router(&servers, &state), keys("user:", 100));
     store(&first, &users);
     eventually(TIMEOUT, "both servers are in two steps of the charts", || {
@@ -345,11 +345,11 @@ fn the_evictions_after_a_removal_count_for_its_price() {
 
 #[test]
 fn only_a_request_with_the_token_gets_whole_keys() {
-    let (server, folder) = (
+    let (server, directory) = (
         [Process::start(Program::CacheNode, &["-t", "1"])],
         tempfile::tempdir().expect("a folder"),
     );
-    let [token, state] = ["token", "state"].map(|name| folder.path().join(name).display().to_string());
+    let [token, state] = ["token", "state"].map(|name| directory.path().join(name).display().to_string());
     let secret = "t".repeat(32);
     fs::write(&token, &secret).expect("written");
     let first = router(
@@ -404,15 +404,15 @@ fn only_a_request_with_the_token_gets_whole_keys() {
 
 #[test]
 fn the_charts_of_an_earlier_release_open() {
-    let (server, folder) = (
+    let (server, directory) = (
         [Process::start(Program::CacheNode, &[])],
         tempfile::tempdir().expect("a folder"),
     );
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/history-1/history");
-    fs::copy(stored, folder.path().join("history")).expect("a copy");
+    fs::copy(stored, directory.path().join("history")).expect("a copy");
     let router = router(
         &server,
-        &["--state", folder.path().to_str().expect("a plain path")],
+        &["--state", directory.path().to_str().expect("a plain path")],
     );
     let events = page(&router, "/misses")["events"].to_string();
     assert!(events.contains("a does not answer"), "{events}");

@@ -148,8 +148,8 @@ fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
     let Some(servers) = start(Program::CacheNode) else {
         return;
     };
-    let folder = TempDir::new().expect("a scratch folder");
-    let (list, state) = (server_list(&servers), folder.path().display().to_string());
+    let directory = TempDir::new().expect("a scratch folder");
+    let (list, state) = (server_list(&servers), directory.path().display().to_string());
     let args = [
         "--sharded",
         &list,
@@ -277,8 +277,12 @@ fn a_second_outage_finds_no_values_of_the_first_in_the_gutter() {
         servers[0].addr(),
         servers[1].addr()
     );
-    let folder = TempDir::new().expect("a scratch folder");
-    let router = Process::start_router(folder.path(), &config, &["-t", "2", "--server-timeout", "200ms"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let router = Process::start_router(
+        directory.path(),
+        &config,
+        &["-t", "2", "--server-timeout", "200ms"],
+    );
     // Open enough connections that both worker threads probably get some.
     let mut clients: Vec<Client> = (0..6).map(|_| Client::connect(router.addr())).collect();
     let [mut main, mut gutter] = [0, 1].map(|index: usize| Client::connect(servers[index].addr()));

@@ -17,12 +17,12 @@ fn check(name: &str, command: &mut Command) {
 }
 
 fn explore(name: &str, ops: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
     let scratch = TempDir::new().expect("a scratch folder");
     let program = scratch.path().join(name);
     let mut build = Command::new("rustc");
     build.args(["-O", "--edition", "2021", "-o"]).arg(&program);
-    check("rustc", build.arg(folder.join(name).with_extension("rs")));
+    check("rustc", build.arg(directory.join(name).with_extension("rs")));
     check(name, Command::new(&program).args(["--ops", ops]));
 }
 

@@ -44,17 +44,20 @@ struct Pair {
     first: Process,
     second: Process,
     to_coordinator: FaultProxy,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Pair {
     fn start(pool: &str, servers: &str) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
-        let first = router(&folder.path().join("1"), &[pool, servers, "--coordinator", "own"]);
+        let directory = TempDir::new().expect("a scratch folder");
+        let first = router(
+            &directory.path().join("1"),
+            &[pool, servers, "--coordinator", "own"],
+        );
         let to_coordinator = FaultProxy::start(first.admin());
         let coordinator = format!("http://{}", to_coordinator.addr());
         let second = router(
-            &folder.path().join("2"),
+            &directory.path().join("2"),
             &[pool, servers, "--coordinator", &coordinator],
         );
         for router in [&first, &second] {
@@ -64,7 +67,7 @@ impl Pair {
             first,
             second,
             to_coordinator,
-            _folder: folder,
+            _directory: directory,
         }
     }
 }
@@ -147,14 +150,14 @@ fn release(server: &Process, link: &FaultProxy, router: &Process) {
 #[ignore = "needs memcached"]
 fn a_late_write_is_not_read_after_a_restart_of_its_router() {
     for (server, link) in servers() {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let args = ["--sharded", &format!("a={}", link.addr())];
-        let mut first = router(folder.path(), &args);
+        let mut first = router(directory.path(), &args);
         fill(&first);
         link.forget_open();
         set_stalls(&first);
         first.kill();
-        let second = router(folder.path(), &args);
+        let second = router(directory.path(), &args);
         await_metric(&second, "router_invalidations_pending", 0.0);
         store(&second, "price", "new");
         eventually(TIMEOUT, "other keys are read", || expect_hits(&second, KEYS));
@@ -241,8 +244,8 @@ fn a_server_that_returns_from_a_snapshot_is_emptied_and_a_warm_restart_is_not() 
 }
 
 fn return_from_a_snapshot(unseen_restarts: usize) {
-    let folder = TempDir::new().expect("a scratch folder");
-    let [items, snapshot, state] = ["items", "snapshot", "state"].map(|name| folder.path().join(name));
+    let directory = TempDir::new().expect("a scratch folder");
+    let [items, snapshot, state] = ["items", "snapshot", "state"].map(|name| directory.path().join(name));
     let flags =
         |items: &Path| ["-m", "64", "-t", "1", "--persist", &items.display().to_string()].map(str::to_owned);
     let mut node = Process::start(Program::CacheNode, &flags(&items).each_ref().map(String::as_str));

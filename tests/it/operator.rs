@@ -376,8 +376,8 @@ fn a_prefix_beyond_the_routers_own_keys_is_refused() {
 
 #[test]
 fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let token = folder.path().join("token").display().to_string();
+    let directory = tempfile::tempdir().expect("a folder");
+    let token = directory.path().join("token").display().to_string();
     std::fs::write(&token, "0123456789abcdef0123456789abcdef").expect("a file");
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let servers = tests::cluster::server_list(&nodes);
@@ -419,8 +419,8 @@ fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
 
 #[test]
 fn the_delete_of_a_key_whose_server_is_down_succeeds_only_if_it_is_saved() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let state = folder.path().display().to_string();
+    let directory = tempfile::tempdir().expect("a folder");
+    let state = directory.path().display().to_string();
     for (more, wanted) in [(&[][..], 1), (&["--state", &state, "--coordinator", "own"], 0)] {
         let mut node = Process::start(Program::CacheNode, &["-t", "1"]);
         let server = node.addr().to_string();

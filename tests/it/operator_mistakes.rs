@@ -62,8 +62,8 @@ pub(crate) fn post(router: &Process, servers: &str, more: &str) -> u16 {
 fn a_server_that_is_not_running_joins_once_it_starts() {
     let servers = nodes(2);
     let late = tests::ports::unused_address();
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("router.json");
     let config = |servers: &str| {
         let pool = format!(r#"{{"main": {{"servers": [{servers}], "hash": "rendezvous"}}}}"#);
         files::replace(
@@ -162,8 +162,8 @@ fn etcd_over_tls_needs_the_right_ca_and_login() {
     ] {
         etcd.ask(&format!("/v3/auth/{path}"), body);
     }
-    let (servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
-    let login = folder.path().join("login").display().to_string();
+    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let login = directory.path().join("login").display().to_string();
     let (first, url, root) = (server_list(&servers), etcd.secured_url(), cert("root.pem"));
     let of_etcd = ["--sharded", &first, "--coordinator", &url];
     let with = |more: &[&str]| router(&[&of_etcd, more].concat());
@@ -270,13 +270,13 @@ fn a_foreign_cache_in_the_first_server_list_is_not_emptied() {
     });
 }
 
-/// A router that restarts with the same state folder knows that its previous process is dead, so a resize
+/// A router that restarts with the same state directory knows that its previous process is dead, so a resize
 /// need not wait for that process.
 #[test]
 fn a_killed_and_restarted_router_does_not_delay_a_resize() {
     let servers = nodes(3);
-    let folder = TempDir::new().expect("a scratch folder");
-    let state = folder.path().display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let state = directory.path().display().to_string();
     let first = server_list(&servers[..2]);
     let start = || {
         let args = ["--sharded", &first, "--coordinator", "own", "--state", &state];
@@ -297,9 +297,9 @@ fn a_killed_and_restarted_router_does_not_delay_a_resize() {
 
 #[test]
 fn common_startup_mistakes_get_advice() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         fs::write(&path, text).expect("a file");
         path.display().to_string()
     };

@@ -35,15 +35,15 @@ fn packages_install_every_page_that_a_help_text_or_an_alert_names() {
                 .is_file(),
             "{page} is no page"
         );
-        let (folder, _) = page.rsplit_once('/').expect("a folder");
+        let (directory, _) = page.rsplit_once('/').expect("a folder");
         let installed = [
-            folder.to_owned(),
-            format!("\"{folder}/*.md\""),
+            directory.to_owned(),
+            format!("\"{directory}/*.md\""),
             "\"docs/**/*.md\"".to_owned(),
         ];
         let is_installed = |source: &String| {
             contents.contains(&format!("src: {source}, dst: /usr/share/doc/hearth/"))
-                && (folder != "docs" || !source.contains("**"))
+                && (directory != "docs" || !source.contains("**"))
         };
         assert!(installed.iter().any(is_installed), "no package installs {page}");
     }

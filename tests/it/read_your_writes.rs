@@ -200,9 +200,9 @@ fn every_route_answers_a_pipeline_like_one_memcached() {
             "route": {{"type": "PrefixSelectorRoute", "policies": {{{}}}}}}}"#,
         policies.join(",\n")
     );
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let router = Process::start_router(
-        folder.path(),
+        directory.path(),
         &config,
         &["-t", "1", "--flush-all-policy", "broadcast"],
     );

@@ -25,16 +25,16 @@ use crate::rejoining_servers::{KEYS, list, read, write};
 const STORED: usize = KEYS - KEYS / 3;
 const AT_REST: &str = r#""phase":"steady""#;
 
-fn state(folder: &TempDir, name: &str) -> String {
-    folder.path().join(name).display().to_string()
+fn state(directory: &TempDir, name: &str) -> String {
+    directory.path().join(name).display().to_string()
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
     for coordinator in [&[][..], &["--coordinator", "own"]] {
-        let (mut servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
-        let (first, state) = (server_list(&servers), state(&folder, "router"));
+        let (mut servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let (first, state) = (server_list(&servers), state(&directory, "router"));
         let start =
             |more: &[&str]| router(&[&["--sharded", &first, "--state", &state], coordinator, more].concat());
         let mut slow = start(&["--migration-rate", "1"]);
@@ -58,15 +58,15 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 #[test]
 #[ignore = "slow"]
 fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
-    let state = state(&folder, "router");
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let state = state(&directory, "router");
     let start = |count: usize, more: &[&str]| {
         let list = server_list(&servers[..count]);
         let tags = &["a", "b", "c"][..count];
         let hash = json!({"hash_func": "rendezvous", "tags": tags});
         let pool = json!({"servers": Vec::from_iter(list.split(',')), "hash": hash});
         let config = json!({"pools": {"main": pool}, "route": "PoolRoute|main"}).to_string();
-        Process::start_router(folder.path(), &config, &[&["--state", &state], more].concat())
+        Process::start_router(directory.path(), &config, &[&["--state", &state], more].concat())
     };
     write(&mut Client::connect(start(3, &[]).addr()), "kept");
     for _ in 0..2 {
@@ -85,8 +85,8 @@ fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
 #[test]
 #[ignore = "slow"]
 fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
-    let (servers, folder) = (nodes(4), TempDir::new().expect("a scratch folder"));
-    let state = state(&folder, "router");
+    let (servers, directory) = (nodes(4), TempDir::new().expect("a scratch folder"));
+    let state = state(&directory, "router");
     let start = |count| router(&["--sharded", &server_list(&servers[..count]), "--state", &state]);
     write(&mut Client::connect(start(3).addr()), "kept");
     for names in [&["n0", "n1", "n2", "n3"][..], &["n0"], &["n0", "n1"]] {
@@ -129,7 +129,7 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("an etcd", "there is none");
     };
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let (first, url) = (server_list(&servers[..2]), etcd.url());
     let start = |name| {
         router(&[
@@ -138,7 +138,7 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
             "--coordinator",
             &url,
             "--state",
-            &state(&folder, name),
+            &state(&directory, name),
         ])
     };
     let (stays, mut restarts) = (start("stays"), start("restarts"));
@@ -165,8 +165,8 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
 #[ignore = "slow"]
 fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() {
     for kind in ["--sharded", "--replicated"] {
-        let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
-        let state = state(&folder, "router");
+        let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let state = state(&directory, "router");
         let start = |count| {
             router(&[
                 kind,
@@ -215,8 +215,8 @@ fn give(file: &Path, servers: &[Process], route: &Value) {
 #[test]
 #[ignore = "slow"]
 fn routes_that_move_keys_wait_until_all_routers_have_them() {
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
-    let files = ["early.json", "late.json"].map(|name| folder.path().join(name));
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let files = ["early.json", "late.json"].map(|name| directory.path().join(name));
     let (sharded, replicated) = (json!("PoolRoute|main"), json!("ReplicatedPoolRoute|main"));
     let start = |file: &Path, coordinator: &str| {
         give(file, &servers, &sharded);
@@ -258,7 +258,7 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
 
 #[test]
 fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
-    let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
     let give = |router: usize, used: &str, unused: &str| {
         let pool = |server: &Process| json!({"servers": [server.addr().to_string()]});
         let route = json!({
@@ -267,7 +267,7 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
             "wildcard": format!("PoolRoute|{used}"),
         });
         let config = json!({"pools": {"a": pool(&servers[0]), "b": pool(&servers[1])}, "route": route});
-        let file = folder.path().join(format!("{router}.json"));
+        let file = directory.path().join(format!("{router}.json"));
         files::replace(&file, config.to_string());
         file.display().to_string()
     };
@@ -305,14 +305,14 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
 #[test]
 #[ignore = "slow"]
 fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
-    let (servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
     let give = |router: usize, prefix: &str| {
         let route = match prefix {
             "" => json!("PoolRoute|a"),
             _ => json!({"type": "ModifyKeyRoute", "target": "PoolRoute|a", "ensure_key_prefix": prefix}),
         };
         let config = json!({"pools": {"a": {"servers": [servers[0].addr().to_string()]}}, "route": route});
-        let file = folder.path().join(format!("{router}.json"));
+        let file = directory.path().join(format!("{router}.json"));
         files::replace(&file, config.to_string());
         file.display().to_string()
     };
@@ -375,8 +375,8 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
         ("pools", (&one, json!(a)), (&two, split(a, b))),
         ("handles", (&two, split(b, a)), (&two, split(a, b))),
     ] {
-        let folder = TempDir::new().expect("a scratch folder");
-        let file = |router: &str| state(&folder, &format!("{router}.json"));
+        let directory = TempDir::new().expect("a scratch folder");
+        let file = |router: &str| state(&directory, &format!("{router}.json"));
         let give = |router: &str, (pools, route): &(&Value, Value)| {
             files::replace(
                 Path::new(&file(router)),
@@ -384,7 +384,7 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
             );
         };
         let start = |router: &str| {
-            let (file, state) = (file(router), state(&folder, router));
+            let (file, state) = (file(router), state(&directory, router));
             let own = ["-t", "1", "-c", &file, "--state", &state, "--config-poll", "50ms"];
             let shared = ["--coordinator", &etcd.url(), "--cluster", name];
             Process::start(Program::Router, &[&own[..], &shared].concat())
@@ -440,23 +440,23 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
     }
 }
 
-/// Copies one of the saved state folders that `tests/stored/router/README.md` describes.
+/// Copies one of the saved state directories that `tests/stored/router/README.md` describes.
 fn stored(name: &str) -> TempDir {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("stored/router")
         .join(name);
-    copy_folder(&stored, folder.path());
-    folder
+    copy_directory(&stored, directory.path());
+    directory
 }
 
-pub(crate) fn copy_folder(from: &Path, to: &Path) {
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a stored folder") {
         let entry = entry.expect("a file");
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         match from.is_dir() {
-            true => copy_folder(&from, &to),
+            true => copy_directory(&from, &to),
             false => drop(fs::copy(from, to).expect("a copy")),
         }
     }
@@ -464,8 +464,8 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 
 #[test]
 fn the_servers_pending_deletes_and_events_of_the_last_release_outlive_an_upgrade() {
-    let folder = stored("release-7d4a15b");
-    let state = folder.path().display().to_string();
+    let directory = stored("release-7d4a15b");
+    let state = directory.path().display().to_string();
     let servers = "a=127.0.0.1:26001,b=127.0.0.1:26002";
     let router = router(&["--sharded", servers, "--state", &state]);
     uses(&router, &["a", "b", "c"]);
@@ -485,8 +485,8 @@ fn the_servers_pending_deletes_and_events_of_the_last_release_outlive_an_upgrade
 
 #[test]
 fn stored_copies_and_zones_outlive_a_restart() {
-    let folder = stored("coordinator-records-3");
-    let state = folder.path().display().to_string();
+    let directory = stored("coordinator-records-3");
+    let state = directory.path().display().to_string();
     let servers = "a=127.0.0.1:26001@x,b=127.0.0.1:26002@y";
     let router = router(&["--sharded", servers, "--coordinator", "own", "--state", &state]);
     says(&router, r#""wanted":2"#);
@@ -516,8 +516,8 @@ fn changes_that_earlier_processes_have_stored_continue() {
         ),
         ("format-3", &["--sharded", three], &["main"]),
     ] {
-        let folder = stored(name);
-        let router = router(&[args, &["--state", &folder.path().display().to_string()]].concat());
+        let directory = stored(name);
+        let router = router(&[args, &["--state", &directory.path().display().to_string()]].concat());
         // The servers in the saved state are not running, so the router stays in the phase that copies keys.
         says(&router, r#""copied""#);
         let change = change(&router);

@@ -143,13 +143,13 @@ fn the_pages_of_options_are_the_help_texts() {
 }
 
 /// Starts a node and two routers that together have every metric.
-fn with_all_metrics(folder: &TempDir, database: &TcpListener) -> [Process; 3] {
+fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 3] {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let mut client = Client::connect(node.addr());
     for number in 0..1000 {
         client.set(&format!("user:{number}"), "value");
     }
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let rules = "[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
     fs::write(path("rules.toml"), rules).expect("the rules are written");
     let certificate = |name: &str| format!("{}/cache-node/tests/sockets/certs/{name}", root().display());
@@ -174,7 +174,7 @@ fn with_all_metrics(folder: &TempDir, database: &TcpListener) -> [Process; 3] {
     [
         node,
         router,
-        Process::start_router(folder.path(), &config.to_string(), &[]),
+        Process::start_router(directory.path(), &config.to_string(), &[]),
     ]
 }
 
@@ -207,9 +207,9 @@ fn the_page_of_metrics_has_those_that_are_served() {
     if crate::lacks("python3") {
         return;
     }
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let database = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let processes = with_all_metrics(&folder, &database);
+    let processes = with_all_metrics(&directory, &database);
     let [node, router, ejecting] = eventually(TIMEOUT, "all metrics are served", || {
         let served = processes
             .each_ref()
@@ -231,8 +231,8 @@ fn the_page_of_metrics_has_those_that_are_served() {
 /// The pages for users that people write, with their text. The list of former names has tests of its own.
 fn written_pages() -> Vec<(PathBuf, String)> {
     let mut all = vec![root().join("README.md"), root().join("CHANGELOG.md")];
-    for folder in ["start", "operate", "reference", "how-it-works", "../ops/runbook"] {
-        pages(&root().join("docs").join(folder), &mut all);
+    for directory in ["start", "operate", "reference", "how-it-works", "../ops/runbook"] {
+        pages(&root().join("docs").join(directory), &mut all);
     }
     let texts = all.into_iter().map(|path| {
         let text = fs::read_to_string(&path).expect("a page");

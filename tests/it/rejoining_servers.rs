@@ -29,7 +29,7 @@ struct Pool {
     servers: Vec<Process>,
     router: Process,
     by: By,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Pool {
@@ -38,15 +38,15 @@ impl Pool {
         let servers: Vec<Process> = (0..count)
             .map(|_| Process::start(program, &["-m", "64", "-t", "1"]))
             .collect();
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let config = config(&list(&servers, &[0, 1, 2]));
         let args = [&DEFAULT_TIMEOUTS[..], &["--config-poll", "50ms", "-t", "2"]].concat();
-        let router = Process::start_router(folder.path(), &config, &args);
+        let router = Process::start_router(directory.path(), &config, &args);
         Self {
             servers,
             router,
             by,
-            folder,
+            directory,
         }
     }
 
@@ -63,7 +63,7 @@ impl Pool {
                 assert!([200, 202].contains(&status), "{answer}");
             }
             By::File => {
-                files::replace(&self.folder.path().join("router.json"), config(&list));
+                files::replace(&self.directory.path().join("router.json"), config(&list));
             }
         }
         eventually(TIMEOUT, "the router uses the new list", || {
@@ -220,9 +220,9 @@ fn a_router_that_starts_with_other_servers_brings_nothing_old_back() {
     let servers: Vec<Process> = (0..4)
         .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
         .collect();
-    let folder = TempDir::new().expect("a scratch folder");
-    let state = folder.path().join("state").display().to_string();
-    // Each call starts a router with the same state folder, and kills it at the end.
+    let directory = TempDir::new().expect("a scratch folder");
+    let state = directory.path().join("state").display().to_string();
+    // Each call starts a router with the same state directory, and kills it at the end.
     let check = |picked: &[usize], found: &str, written: &str| {
         let list = list(&servers, picked).replace([' ', '"'], "");
         let router = Process::start(Program::Router, &["--sharded", &list, "--state", &state]);

@@ -14,16 +14,16 @@ use tests::{
     scrape,
 };
 
-/// A router that reads `router.json` in a folder of its own.
+/// A router that reads `router.json` in a directory of its own.
 struct Configured {
     router: Process,
     path: PathBuf,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 fn configured(config: &str, args: &[&str]) -> Configured {
-    let folder = TempDir::new().expect("a scratch folder");
-    let path = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let path = directory.path().join("router.json");
     fs::write(&path, config).expect("the config is written");
     let file = path.to_str().expect("a plain path");
     let args: Vec<&str> = ["-c", file].into_iter().chain(args.iter().copied()).collect();
@@ -31,7 +31,7 @@ fn configured(config: &str, args: &[&str]) -> Configured {
     Configured {
         router,
         path,
-        _folder: folder,
+        _directory: directory,
     }
 }
 

@@ -26,9 +26,9 @@ fn node(port: u16) -> Process {
     })
 }
 
-/// Starts routers for one replicated pool, each with its own state folder. With `agree`, the first router is
+/// Starts routers for one replicated pool, each with its own state directory. With `agree`, the first router is
 /// the coordinator.
-fn routers(servers: &[Process], count: usize, folder: &std::path::Path, agree: bool) -> Vec<Process> {
+fn routers(servers: &[Process], count: usize, directory: &std::path::Path, agree: bool) -> Vec<Process> {
     let list: Vec<String> = (0..)
         .zip(servers)
         .map(|(number, server)| format!("n{number}={}", server.addr()))
@@ -39,7 +39,7 @@ fn routers(servers: &[Process], count: usize, folder: &std::path::Path, agree: b
         let coordinator = routers
             .first()
             .map_or_else(|| "own".to_owned(), |first| format!("http://{}", first.admin()));
-        let state = folder.join(number.to_string()).display().to_string();
+        let state = directory.join(number.to_string()).display().to_string();
         let mut args = vec!["--replicated", &list, "--state", &state, "-t", "2"];
         if agree {
             args.extend(["--coordinator", &coordinator]);
@@ -100,11 +100,11 @@ fn await_hits(routers: &[Process]) {
 }
 
 fn check(count: usize, agree: bool) {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
     let mut servers: Vec<Process> = (0..3)
         .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
         .collect();
-    let routers = routers(&servers, count, folder.path(), agree);
+    let routers = routers(&servers, count, directory.path(), agree);
     let over = Arc::new(AtomicBool::new(false));
     let load: Vec<_> = (0..6)
         .map(|seed| traffic(&routers[seed % count], seed, &over))

@@ -25,8 +25,8 @@ use tests::{
 const EXIT_DEADLINE: Duration = Duration::from_secs(30);
 const ITEMS: usize = 2000;
 
-fn start_on(port: u16, folder: &Path, args: &[&str]) -> Process {
-    let (port, folder) = (port.to_string(), folder.to_str().expect("a plain path"));
+fn start_on(port: u16, directory: &Path, args: &[&str]) -> Process {
+    let (port, directory) = (port.to_string(), directory.to_str().expect("a plain path"));
     let mut all = vec![
         "-l",
         "127.0.0.1",
@@ -37,7 +37,7 @@ fn start_on(port: u16, folder: &Path, args: &[&str]) -> Process {
         "-A",
         "-v",
     ];
-    all.extend(["--persist", folder]);
+    all.extend(["--persist", directory]);
     for default in [["-t", "2"], ["-m", "64"]] {
         if !args.contains(&default[0]) {
             all.extend(default);
@@ -47,8 +47,8 @@ fn start_on(port: u16, folder: &Path, args: &[&str]) -> Process {
     Process::try_start(Program::CacheNode, &all).expect("it starts")
 }
 
-fn start(folder: &Path) -> Process {
-    start_on(0, folder, &[])
+fn start(directory: &Path) -> Process {
+    start_on(0, directory, &[])
 }
 
 fn value_of(index: usize) -> Vec<u8> {
@@ -119,20 +119,20 @@ fn is_empty(process: &Process, outcome: &str) {
     assert_eq!(client.get("key").as_deref(), Some(&b"value"[..]));
 }
 
-/// A folder with a saved store in it.
+/// A directory with a saved store in it.
 fn saved() -> TempDir {
-    let folder = TempDir::new().expect("a scratch folder");
-    let mut process = start(folder.path());
+    let directory = TempDir::new().expect("a scratch folder");
+    let mut process = start(directory.path());
     fill(&process);
     stop(&mut process);
-    folder
+    directory
 }
 
 #[test]
 #[ignore = "slow"]
 fn all_items_survive_a_clean_shutdown_under_load() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let mut process = start(folder.path());
+    let directory = TempDir::new().expect("a scratch folder");
+    let mut process = start(directory.path());
     let addr = process.addr();
     fill(&process);
     let load = Load::start(addr, &Plan::default());
@@ -149,7 +149,7 @@ fn all_items_survive_a_clean_shutdown_under_load() {
             "{}",
             process.stderr()
         );
-        process = start_on(addr.port(), folder.path(), &[]);
+        process = start_on(addr.port(), directory.path(), &[]);
         assert_eq!(held(&process), ITEMS);
         load.run_until_clean(500, Duration::from_secs(60));
     }
@@ -165,8 +165,8 @@ fn all_items_survive_a_clean_shutdown_under_load() {
 
 #[test]
 fn flags_expiry_marks_and_cas_uniques_are_as_before_and_no_cas_unique_comes_again() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let mut process = start_on(0, folder.path(), &["--ttl-jitter", "0"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let mut process = start_on(0, directory.path(), &["--ttl-jitter", "0"]);
     let mut client = Client::connect(process.addr());
     let unique = |client: &mut Client, key: &str| -> u64 {
         let reply = client.ask(&format!("mg {key} c"));
@@ -188,7 +188,7 @@ fn flags_expiry_marks_and_cas_uniques_are_as_before_and_no_cas_unique_comes_agai
     let before = unique(&mut client, "flagged");
     let written = unique(&mut client, "written");
     stop(&mut process);
-    let process = start_on(0, folder.path(), &["--ttl-jitter", "0"]);
+    let process = start_on(0, directory.path(), &["--ttl-jitter", "0"]);
     let mut client = Client::connect(process.addr());
     assert_eq!(unique(&mut client, "flagged"), before);
     client.exchange("get flagged\r\n", "VALUE flagged 77 1\r\nx\r\nEND\r\n");
@@ -220,11 +220,11 @@ fn flags_expiry_marks_and_cas_uniques_are_as_before_and_no_cas_unique_comes_agai
 
 #[test]
 fn what_was_restored_does_not_come_back_after_a_crash() {
-    let folder = saved();
-    let mut process = start(folder.path());
+    let directory = saved();
+    let mut process = start(directory.path());
     assert_eq!(held(&process), ITEMS);
     process.kill();
-    let process = start(folder.path());
+    let process = start(directory.path());
     is_empty(&process, "unclean");
 }
 
@@ -232,17 +232,17 @@ fn what_was_restored_does_not_come_back_after_a_crash() {
 #[ignore = "slow"]
 fn a_store_in_memory_comes_back_time_and_again_and_not_after_a_crash() {
     // On tmpfs the store's files are its live memory, so they also exist while the node is serving.
-    let Ok(folder) = TempDir::new_in("/dev/shm") else {
+    let Ok(directory) = TempDir::new_in("/dev/shm") else {
         println!("skipped: no /dev/shm");
         return;
     };
-    let mut process = start(folder.path());
+    let mut process = start(directory.path());
     fill(&process);
     for round in 0..3 {
         let mut client = Client::connect(process.addr());
         client.set(&format!("round{round}"), "there");
         stop(&mut process);
-        process = start(folder.path());
+        process = start(directory.path());
         assert_eq!(
             (restore_metric(&process).as_str(), held(&process)),
             ("warm", ITEMS)
@@ -254,14 +254,14 @@ fn a_store_in_memory_comes_back_time_and_again_and_not_after_a_crash() {
         );
     }
     process.kill();
-    is_empty(&start(folder.path()), "unclean");
+    is_empty(&start(directory.path()), "unclean");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_node_killed_while_it_saves_starts_empty() {
-    let folder = saved();
-    let mut process = start(folder.path());
+    let directory = saved();
+    let mut process = start(directory.path());
     assert_eq!(held(&process), ITEMS);
     // Set a file size limit so that the kernel kills the node while it saves. The tables fit within the
     // limit, but a shard's memory does not.
@@ -274,15 +274,15 @@ fn a_node_killed_while_it_saves_starts_empty() {
     process.signal(Signal::TERM);
     let status = process.wait(EXIT_DEADLINE);
     assert_eq!(status.signal(), Some(Signal::XFSZ.as_raw()), "{status:?}");
-    assert!(folder.path().join("tables-0").exists());
-    assert!(!folder.path().join("superblock").exists());
-    is_empty(&start(folder.path()), "unclean");
+    assert!(directory.path().join("tables-0").exists());
+    assert!(!directory.path().join("superblock").exists());
+    is_empty(&start(directory.path()), "unclean");
 }
 
 #[test]
 fn a_node_killed_while_it_restores_starts_empty_the_next_time() {
-    let folder = saved();
-    let path = folder.path().to_str().expect("a plain path");
+    let directory = saved();
+    let path = directory.path().to_str().expect("a plain path");
     let mut child = Command::new(Program::CacheNode.locate().expect("built"))
         .args([
             "-l",
@@ -301,14 +301,14 @@ fn a_node_killed_while_it_restores_starts_empty_the_next_time() {
         .spawn()
         .expect("it starts");
     eventually(EXIT_DEADLINE, "the superblock is consumed", || {
-        if folder.path().join("superblock").exists() {
+        if directory.path().join("superblock").exists() {
             Err("still there".into())
         } else {
             Ok(())
         }
     });
     child.kill().and_then(|()| child.wait()).expect("it was running");
-    let process = start(folder.path());
+    let process = start(directory.path());
     assert_eq!(held(&process), 0);
     assert!(
         process.stderr().contains("starting empty"),
@@ -319,10 +319,10 @@ fn a_node_killed_while_it_restores_starts_empty_the_next_time() {
 
 #[test]
 fn a_failed_save_is_reported_and_leaves_nothing_to_restore() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let mut process = start(folder.path());
+    let directory = TempDir::new().expect("a scratch folder");
+    let mut process = start(directory.path());
     fill(&process);
-    let in_the_way = folder.path().join("tables-1");
+    let in_the_way = directory.path().join("tables-1");
     fs::create_dir(&in_the_way).expect("a folder");
     process.signal(Signal::TERM);
     assert_eq!(
@@ -335,10 +335,10 @@ fn a_failed_save_is_reported_and_leaves_nothing_to_restore() {
         log.contains("the next start will be empty") && log.contains("Is a directory"),
         "{log}"
     );
-    assert!(!folder.path().join("superblock").exists());
-    assert!(!folder.path().join("shard-0").exists(), "room is given back");
+    assert!(!directory.path().join("superblock").exists());
+    assert!(!directory.path().join("shard-0").exists(), "room is given back");
     fs::remove_dir(&in_the_way).expect("it is empty");
-    is_empty(&start(folder.path()), "unclean");
+    is_empty(&start(directory.path()), "unclean");
 }
 
 #[test]
@@ -348,8 +348,8 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
     let cases: [(&str, Damage, &[&str]); 6] = [
         (
             "damaged",
-            |folder| {
-                let path = folder.join("shard-0");
+            |directory| {
+                let path = directory.join("shard-0");
                 let bytes = fs::read(&path).expect("a shard");
                 fs::write(&path, &bytes[..bytes.len() / 2]).expect("it can be written");
             },
@@ -357,8 +357,8 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
         ),
         (
             "damaged",
-            |folder| {
-                let path = folder.join("shard-1");
+            |directory| {
+                let path = directory.join("shard-1");
                 let mut bytes = fs::read(&path).expect("a shard");
                 let middle = bytes.len() / 2;
                 bytes[middle] ^= 16;
@@ -368,8 +368,8 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
         ),
         (
             "damaged",
-            |folder| {
-                let path = folder.join("superblock");
+            |directory| {
+                let path = directory.join("superblock");
                 let bytes = fs::read(&path).expect("a superblock");
                 fs::write(&path, &bytes[..20]).expect("it can be written");
             },
@@ -377,8 +377,8 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
         ),
         (
             "version",
-            |folder| {
-                let path = folder.join("superblock");
+            |directory| {
+                let path = directory.join("superblock");
                 let mut bytes = fs::read(&path).expect("a superblock");
                 bytes[8] = 99;
                 fs::write(&path, bytes).expect("it can be written");
@@ -389,13 +389,13 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
         ("config", |_| {}, &["-m", "4"]),
     ];
     for (outcome, damage, args) in cases {
-        let folder = saved();
-        damage(folder.path());
-        let mut process = start_on(0, folder.path(), args);
+        let directory = saved();
+        damage(directory.path());
+        let mut process = start_on(0, directory.path(), args);
         is_empty(&process, outcome);
         // After the empty start, the next restart is warm again.
         stop(&mut process);
-        let process = start_on(0, folder.path(), args);
+        let process = start_on(0, directory.path(), args);
         assert_eq!(
             Client::connect(process.addr()).get("key").as_deref(),
             Some(&b"value"[..]),
@@ -407,9 +407,9 @@ fn damage_another_version_and_another_configuration_start_empty_and_say_so() {
 #[test]
 #[ignore = "slow"]
 fn more_memory_and_other_threads_keep_what_was_there() {
-    let folder = saved();
+    let directory = saved();
     for args in [["-m", "256"], ["-t", "1"]] {
-        let mut process = start_on(0, folder.path(), &args[..]);
+        let mut process = start_on(0, directory.path(), &args[..]);
         assert_eq!(held(&process), ITEMS, "{args:?}");
         stop(&mut process);
     }
@@ -417,11 +417,11 @@ fn more_memory_and_other_threads_keep_what_was_there() {
 
 #[test]
 #[ignore = "slow"]
-fn a_folder_in_use_is_refused_and_left_alone() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let mut first = start(folder.path());
+fn a_directory_in_use_is_refused_and_left_alone() {
+    let directory = TempDir::new().expect("a scratch folder");
+    let mut first = start(directory.path());
     fill(&first);
-    let path = folder.path().to_str().expect("a plain path");
+    let path = directory.path().to_str().expect("a plain path");
     let second = Command::new(Program::CacheNode.locate().expect("built"))
         .args(["-l", "127.0.0.1", "-p", "0", "-e", path])
         .output()
@@ -430,7 +430,7 @@ fn a_folder_in_use_is_refused_and_left_alone() {
     let said = String::from_utf8_lossy(&second.stderr).into_owned();
     assert!(said.contains("another node is using it"), "{said}");
     stop(&mut first);
-    assert_eq!(held(&start(folder.path())), ITEMS);
+    assert_eq!(held(&start(directory.path())), ITEMS);
 }
 
 #[test]
@@ -442,11 +442,11 @@ fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
         return;
     }
     for place in [std::env::temp_dir(), "/dev/shm".into()] {
-        let (folder, roots) = (TempDir::new_in(&place), TempDir::new_in(&place));
-        let (folder, roots) = (folder.expect("a scratch folder"), roots.expect("another"));
+        let (directory, roots) = (TempDir::new_in(&place), TempDir::new_in(&place));
+        let (directory, roots) = (directory.expect("a scratch folder"), roots.expect("another"));
         let secret = roots.path().join("secret");
         fs::write(&secret, "root's").expect("it can be written");
-        chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("we are root");
+        chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("we are root");
         for name in [
             "superblock",
             "superblock.new",
@@ -455,10 +455,10 @@ fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
             "shard-0",
             "other",
         ] {
-            symlink(&secret, folder.path().join(name)).expect("a link");
+            symlink(&secret, directory.path().join(name)).expect("a link");
         }
         for outcome in ["damaged", "warm"] {
-            let mut process = start_on(0, folder.path(), &["-u", "nobody"]);
+            let mut process = start_on(0, directory.path(), &["-u", "nobody"]);
             assert_eq!(restore_metric(&process), outcome);
             stop(&mut process);
             let found = fs::metadata(&secret).expect("it is there");
@@ -467,7 +467,7 @@ fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
                 (b"root's".to_vec(), 0)
             );
         }
-        // A folder that the `-u` user does not own is refused, with advice on how to fix it.
+        // A directory that the `-u` user does not own is refused, with advice on how to fix it.
         let refused = Command::new(Program::CacheNode.locate().expect("built"))
             .args(["-l", "127.0.0.1", "-p", "0", "-u", "nobody", "--persist"])
             .arg(roots.path())
@@ -483,9 +483,9 @@ fn a_node_started_as_root_does_not_follow_symlinks_of_its_user() {
 #[ignore = "slow"]
 fn a_restart_needs_no_second_copy_of_the_memory() {
     // Use tmpfs, where a second copy of the store would also take memory.
-    let folder = TempDir::new_in("/dev/shm").expect("a scratch folder");
+    let directory = TempDir::new_in("/dev/shm").expect("a scratch folder");
     let args = ["-m", "160"];
-    let mut process = start_on(0, folder.path(), &args);
+    let mut process = start_on(0, directory.path(), &args);
     let mut client = Client::connect(process.addr());
     let value = "v".repeat(1000);
     for start in (0..140_000).step_by(1000) {
@@ -497,7 +497,7 @@ fn a_restart_needs_no_second_copy_of_the_memory() {
     let full = process.rss();
     assert!(full > 130 << 20, "{full}");
     stop(&mut process);
-    let process = start_on(0, folder.path(), &args);
+    let process = start_on(0, directory.path(), &args);
     let (peak, items) = (
         process.memory("VmHWM"),
         Client::connect(process.addr()).stat("curr_items"),
@@ -507,7 +507,7 @@ fn a_restart_needs_no_second_copy_of_the_memory() {
         peak < full + (16 << 20),
         "{peak} at the worst moment, {full} before"
     );
-    let left: u64 = fs::read_dir(folder.path())
+    let left: u64 = fs::read_dir(directory.path())
         .expect("the folder")
         .map(|entry| {
             entry

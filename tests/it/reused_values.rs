@@ -33,8 +33,8 @@ fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
     if !has_helm() {
         return;
     }
-    let (chart, folder) = (ops().join("helm/hearth"), TempDir::new().expect("a folder"));
-    let copy = folder.path().join("hearth");
+    let (chart, directory) = (ops().join("helm/hearth"), TempDir::new().expect("a folder"));
+    let copy = directory.path().join("hearth");
     let copied = Command::new("cp").arg("-RL").arg(&chart).arg(&copy).status();
     assert!(copied.expect("cp starts").success());
     let saved = Path::new(env!("CARGO_MANIFEST_DIR")).join("surface/values");

@@ -16,7 +16,7 @@ use tests::{
 struct House {
     router: Process,
     nodes: Vec<Process>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl House {
@@ -33,11 +33,11 @@ impl House {
                            "ABC": {{"servers": ["a={a}", "b={b}", "c={c}"], "hash": "rendezvous"}}}},
                 "route": {route}}}"#
         );
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         Self {
-            router: Process::start_router(folder.path(), &config, &["-t", "1"]),
+            router: Process::start_router(directory.path(), &config, &["-t", "1"]),
             nodes,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

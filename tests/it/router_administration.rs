@@ -92,8 +92,8 @@ fn a_drained_server_gets_no_requests_until_it_is_undrained() {
 #[test]
 fn the_admin_side_shows_the_config_and_reloads_it() {
     let (one, two) = (node(), node());
-    let folder = TempDir::new().expect("a scratch folder");
-    let path = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let path = directory.path().join("router.json");
     fs::write(&path, config(&[&one])).expect("written");
     let file = path.display().to_string();
     let router = Process::start(Program::Router, &["-c", &file, "--config-poll", "1000s"]);
@@ -121,29 +121,29 @@ fn the_admin_side_shows_the_config_and_reloads_it() {
 
 /// Publishes a configuration the way Kubernetes mounts a ConfigMap: `router.json -> ..data/router.json`,
 /// `..data -> ..generation`.
-fn publish(folder: &Path, generation: &str, config: &str) {
-    let place = folder.join(generation);
+fn publish(directory: &Path, generation: &str, config: &str) {
+    let place = directory.join(generation);
     fs::create_dir(&place).expect("a folder");
     fs::write(place.join("router.json"), config).expect("written");
-    let fresh = folder.join("..data_tmp");
+    let fresh = directory.join("..data_tmp");
     symlink(generation, &fresh).expect("a link");
-    fs::rename(&fresh, folder.join("..data")).expect("the link is put in place");
+    fs::rename(&fresh, directory.join("..data")).expect("the link is put in place");
 }
 
 #[test]
 #[ignore = "slow without a release build"]
 fn a_config_map_that_is_swapped_under_load_costs_no_request() {
     let (one, two) = (node(), node());
-    let folder = TempDir::new().expect("a scratch folder");
-    publish(folder.path(), "..1", &config(&[&one]));
-    let path = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    publish(directory.path(), "..1", &config(&[&one]));
+    let path = directory.path().join("router.json");
     symlink("..data/router.json", &path).expect("a link");
     let file = path.display().to_string();
     let router = Process::start(Program::Router, &["-c", &file, "--config-poll", "50ms"]);
     let load = Load::start(router.addr(), &Plan::default());
     for round in 2..8 {
         let servers: &[&Process] = if round % 2 == 0 { &[&one, &two] } else { &[&one] };
-        publish(folder.path(), &format!("..{round}"), &config(servers));
+        publish(directory.path(), &format!("..{round}"), &config(servers));
         eventually(TIMEOUT, "the swap is seen", || {
             let (_, topology) = scrape::get(router.admin(), "/topology");
             if topology.contains(&two.addr().to_string()) == (servers.len() == 2) {
@@ -161,8 +161,11 @@ fn a_config_map_that_is_swapped_under_load_costs_no_request() {
 
 #[test]
 fn clients_come_in_by_a_unix_socket_and_servers_are_reached_by_one() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let (below, above) = (folder.path().join("node.sock"), folder.path().join("router.sock"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let (below, above) = (
+        directory.path().join("node.sock"),
+        directory.path().join("router.sock"),
+    );
     let (below, above) = (below.display().to_string(), above.display().to_string());
     let _node = Process::start(Program::CacheNode, &["-m", "64", "-s", &below]);
     let server = format!("n0=unix:{below}");
@@ -185,8 +188,8 @@ fn clients_come_in_by_a_unix_socket_and_servers_are_reached_by_one() {
 fn a_successor_takes_over_the_port_and_pending_deletes_and_refuses_no_client() {
     let nodes = [node(), node()];
     let list = format!("n0={},n1={}", nodes[0].addr(), nodes[1].addr());
-    let folder = TempDir::new().expect("a scratch folder");
-    let spool = folder.path().join("spool").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let spool = directory.path().join("spool").display().to_string();
     let common = [
         "--replicated",
         &list,

@@ -199,8 +199,8 @@ fn each_pool_has_its_own_tls_settings() {
         Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]),
         node(""),
     );
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("router.json");
     let config = format!(
         r#"{{"pools": {{"plain": {{"servers": ["{}"]}},
                        "secure": {{"servers": ["{}"], "security_mech": "ssl", "tls_server_name": "localhost"}},
@@ -232,8 +232,11 @@ fn each_pool_has_its_own_tls_settings() {
 #[test]
 fn pools_have_authorities_and_certificates_of_their_own() {
     let asking = node(&format!("ssl_verify_mode=2,ssl_ca_cert={}", cert("root.pem")));
-    let folder = TempDir::new().expect("a scratch folder");
-    let (file, root) = (folder.path().join("router.json"), folder.path().join("root.pem"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let (file, root) = (
+        directory.path().join("router.json"),
+        directory.path().join("root.pem"),
+    );
     fs::copy(cert("root.pem"), &root).expect("copied");
     let config = format!(
         r#"{{"pools": {{"ours": {{"servers": ["n={addr}:ascii:tls"], "tls_ca": "{root}", "tls_cert": "{ours}", "tls_key": "{key}"}},
@@ -432,7 +435,7 @@ fn verifying_client_libraries_connect_over_tls() {
 
 #[test]
 fn each_way_in_serves_clients_while_the_plain_port_is_closed() {
-    let (cert, key, folder) = (
+    let (cert, key, directory) = (
         cert("first.pem"),
         cert("first.key"),
         TempDir::new().expect("a folder"),
@@ -448,7 +451,7 @@ fn each_way_in_serves_clients_while_the_plain_port_is_closed() {
     );
     reaches(&router(&address, &["--tls-ca", &self::cert("root.pem")]));
 
-    let socket = folder.path().join("router.sock");
+    let socket = directory.path().join("router.sock");
     let _local = closed(&["-s", socket.to_str().expect("a plain path")]);
     reaches(&router(&format!("unix:{}", socket.display()), &[]));
 }
@@ -459,8 +462,11 @@ fn new_certificates_are_loaded_without_a_restart_and_bad_ones_are_ignored() {
     if Command::new("python3").arg("--version").output().is_err() {
         return crate::skipped("TLS clients", "there is no python3 on PATH");
     }
-    let folder = TempDir::new().expect("a scratch folder");
-    let (ours, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let (ours, key) = (
+        directory.path().join("cert.pem"),
+        directory.path().join("key.pem"),
+    );
     let put = |name: &str| {
         fs::copy(cert(&format!("{name}.key")), &key).expect("copied");
         fs::copy(cert(&format!("{name}.pem")), &ours).expect("copied");

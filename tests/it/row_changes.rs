@@ -23,9 +23,9 @@ fn event(op: &str, before: &str, after: &str) -> String {
     )
 }
 
-/// Writes a rules file into the folder and returns its path.
-fn rules(folder: &TempDir, text: &str) -> String {
-    let path = folder.path().join("rules.toml");
+/// Writes a rules file into the directory and returns its path.
+fn rules(directory: &TempDir, text: &str) -> String {
+    let path = directory.path().join("rules.toml");
     fs::write(&path, text).expect("written");
     path.to_str().expect("a plain path").to_owned()
 }
@@ -38,10 +38,10 @@ fn store(client: &mut Client, keys: &[&str]) {
 
 #[test]
 fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let servers = nodes.each_ref().map(|node| node.addr().to_string()).join(",");
-    let rules = rules(&folder, RULES);
+    let rules = rules(&directory, RULES);
     for layout in ["--sharded", "--replicated"] {
         let router = Process::start(
             Program::Router,
@@ -103,9 +103,9 @@ fn the_keys_of_a_changed_row_are_deleted_and_others_stay() {
 #[test]
 #[ignore = "slow"]
 fn changes_wait_for_a_server_that_is_down_or_are_stored() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let rules = rules(&folder, RULES);
-    let state = folder.path().join("state");
+    let directory = TempDir::new().expect("a scratch folder");
+    let rules = rules(&directory, RULES);
+    let state = directory.path().join("state");
     let change = event("c", "null", r#"{"id": 7, "mail": null}"#);
     let config = |port: u16| format!("127.0.0.1:{port}");
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
@@ -142,8 +142,8 @@ fn changes_wait_for_a_server_that_is_down_or_are_stored() {
 
 #[test]
 fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let path = rules(&folder, &RULES.replace("{mail}", "{mial}"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let path = rules(&directory, &RULES.replace("{mail}", "{mial}"));
     let (code, _, why) = run_to_end(
         Program::Router,
         &[
@@ -175,7 +175,7 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
     assert!(status == 400 && why.contains("`mail`"), "{status} {why}");
     assert_eq!(client.get("user:7"), None, "the other keys are deleted");
 
-    rules(&folder, RULES);
+    rules(&directory, RULES);
     eventually(
         TIMEOUT,
         "the router reads the rules again",
@@ -202,9 +202,9 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
 
 #[test]
 fn an_update_without_old_values_gets_a_warning_and_a_large_list_needs_little_memory() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let (servers, rules) = (node.addr().to_string(), rules(&folder, RULES));
+    let (servers, rules) = (node.addr().to_string(), rules(&directory, RULES));
     let router = Process::start(
         Program::Router,
         &["--sharded", &servers, "--invalidation-rules", &rules],

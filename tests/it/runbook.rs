@@ -45,18 +45,18 @@ fn blocks(text: &str) -> Vec<String> {
     blocks
 }
 
-/// A `PATH` prefix for the test build: a folder with only `hearth`, as packages install it.
+/// A `PATH` prefix for the test build: a directory with only `hearth`, as packages install it.
 fn programs() -> String {
     let binary = Program::Loadtest
         .locate()
         .unwrap_or_else(|error| panic!("{error}"));
     let binary = binary.canonicalize().expect("a path");
-    let folder = binary.parent().expect("a folder");
-    let installed = folder.join("installed");
+    let directory = binary.parent().expect("a folder");
+    let installed = directory.join("installed");
     fs::create_dir_all(&installed).expect("a folder");
     let link = installed.join("hearth");
     if fs::read_link(&link).is_ok_and(|target| target != binary) {
-        // The link is stale because the build folder was copied or moved.
+        // The link is stale because the build directory was copied or moved.
         fs::remove_file(&link).expect("the old link goes");
     }
     match std::os::unix::fs::symlink(&binary, &link) {

@@ -26,7 +26,7 @@ struct Cluster {
     server: Process,
     router: Process,
     keys: Cell<u32>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Cluster {
@@ -38,7 +38,7 @@ impl Cluster {
     }
 
     fn start(config: Option<&str>) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
         let address = server.addr().to_string();
         let router = match config {
@@ -48,14 +48,14 @@ impl Cluster {
             ),
             Some(config) => {
                 let config = config.replace("SERVER", &address);
-                Process::start_router(folder.path(), &config, &["-t", "2", "--enable-flush-cmd"])
+                Process::start_router(directory.path(), &config, &["-t", "2", "--enable-flush-cmd"])
             }
         };
         Self {
             server,
             router,
             keys: Cell::new(0),
-            _folder: folder,
+            _directory: directory,
         }
     }
 

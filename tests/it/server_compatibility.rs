@@ -157,10 +157,14 @@ fn two_routers_read_a_replica_again_that_one_of_them_could_not_reach() {
     for (kind, servers) in kinds() {
         let addrs = servers.addrs();
         let link = FaultProxy::start(addrs[2]);
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let routers = [link.addr(), addrs[2]].map(|last| {
             let list = format!("n0={},n1={},n2={last}", addrs[0], addrs[1]);
-            let state = folder.path().join(last.port().to_string()).display().to_string();
+            let state = directory
+                .path()
+                .join(last.port().to_string())
+                .display()
+                .to_string();
             Process::start(Program::Router, &["--replicated", &list, "--state", &state])
         });
         let [mut here, mut there] = [&routers[0], &routers[1]].map(|router| Client::connect(router.addr()));

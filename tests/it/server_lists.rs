@@ -71,7 +71,7 @@ fn named(servers: &[Process], picked: &[usize]) -> Vec<String> {
 fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
     for hash in ["Ch3", "rendezvous"] {
         let servers = nodes(3);
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let config = |host: &str| {
             let servers = servers
                 .iter()
@@ -80,11 +80,11 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
             let pool = serde_json::json!({"servers": servers, "hash": hash});
             serde_json::json!({"pools": {"A": pool}, "route": "PoolRoute|A"}).to_string()
         };
-        let router = Process::start_router(folder.path(), &config("127.0.0.1"), &["-t", "2"]);
+        let router = Process::start_router(directory.path(), &config("127.0.0.1"), &["-t", "2"]);
         let mut client = Client::connect(router.addr());
         fill(&mut client, "key-");
         for host in ["localhost", "127.0.0.1"] {
-            fs::write(folder.path().join("router.json"), config(host)).expect("written");
+            fs::write(directory.path().join("router.json"), config(host)).expect("written");
             eventually(TIMEOUT, "the other names are in use", || {
                 match told(&router, "/topology")
                     .to_string()
@@ -104,14 +104,14 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
 #[ignore = "slow"]
 fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster() {
     for copies in [1, 2] {
-        let (mut servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
-        let state = folder.path().join("state");
+        let (mut servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+        let state = directory.path().join("state");
         let start = |listed: Vec<String>| {
             let pool = serde_json::json!({"servers": listed, "hash": "rendezvous", "copies": copies});
             let config = serde_json::json!({"pools": {"A": pool}, "route": "PoolRoute|A"});
             let state = state.to_str().expect("a plain path");
             let args = ["--coordinator", "own", "--state", state, "--server-timeout", "8s"];
-            let router = Process::start_router(folder.path(), &config.to_string(), &args);
+            let router = Process::start_router(directory.path(), &config.to_string(), &args);
             eventually(TIMEOUT, "the router serves", || {
                 let reply = Client::connect(router.addr()).ask("incr absent 1");
                 (reply == "NOT_FOUND").then_some(()).ok_or(reply)

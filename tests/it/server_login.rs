@@ -14,8 +14,8 @@ use crate::dns::{TIMEOUT, has_servers};
 use crate::production::status_says;
 use crate::rejoining_servers::{read, write};
 
-fn file(folder: &TempDir, name: &str, text: &str) -> String {
-    let path = folder.path().join(name);
+fn file(directory: &TempDir, name: &str, text: &str) -> String {
+    let path = directory.path().join(name);
     fs::write(&path, text).expect("a file");
     path.display().to_string()
 }
@@ -28,8 +28,8 @@ fn router(server: &Process, login: &str) -> Process {
 
 #[test]
 fn items_move_between_servers_that_require_a_login() {
-    let folder = TempDir::new().expect("a folder");
-    let users = file(&folder, "users", "router:se:cret\nother:password\n");
+    let directory = TempDir::new().expect("a folder");
+    let users = file(&directory, "users", "router:se:cret\nother:password\n");
     let [old, new] =
         [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1", "-Y", &users]));
     let router = router(&old, &users);
@@ -54,10 +54,10 @@ fn items_move_between_servers_that_require_a_login() {
 
 #[test]
 fn a_refused_login_is_logged_and_a_corrected_file_is_used_without_a_restart() {
-    let folder = TempDir::new().expect("a folder");
-    let users = file(&folder, "users", "router:right\n");
+    let directory = TempDir::new().expect("a folder");
+    let users = file(&directory, "users", "router:right\n");
     let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1", "-Y", &users]);
-    let router = router(&server, &file(&folder, "login", "router:mistyped\n"));
+    let router = router(&server, &file(&directory, "login", "router:mistyped\n"));
     let mut client = Client::connect(router.addr());
     assert_ne!(client.try_set("key", 0, b"v").expect("a reply"), "STORED");
     eventually(TIMEOUT, "the log names the option", || {
@@ -65,7 +65,7 @@ fn a_refused_login_is_logged_and_a_corrected_file_is_used_without_a_restart() {
         assert!(!log.contains("mistyped"), "{log}");
         log.contains("check --server-login").then_some(()).ok_or(log)
     });
-    files::replace(&folder.path().join("login"), "router:right\n");
+    files::replace(&directory.path().join("login"), "router:right\n");
     eventually(TIMEOUT, "a set is stored", || {
         match client.try_set("key", 0, b"v") {
             Ok(reply) if reply == "STORED" => Ok(()),
@@ -76,19 +76,19 @@ fn a_refused_login_is_logged_and_a_corrected_file_is_used_without_a_restart() {
 
 #[test]
 fn a_server_without_logins_never_gets_the_password() {
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a folder");
     let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
     let mut direct = Client::connect(server.addr());
     direct.set("login", "an item of the application");
-    let router = router(&server, &file(&folder, "login", "router:secret\n"));
+    let router = router(&server, &file(&directory, "login", "router:secret\n"));
     Client::connect(router.addr()).set("key", "v");
     assert_eq!(direct.get("login"), Some(b"an item of the application".to_vec()));
 }
 
 #[test]
 fn a_file_without_a_user_stops_the_start() {
-    let folder = TempDir::new().expect("a folder");
-    let login = file(&folder, "login", "secret\n");
+    let directory = TempDir::new().expect("a folder");
+    let login = file(&directory, "login", "secret\n");
     let args = [
         "--sharded",
         "127.0.0.1:1",
@@ -105,8 +105,8 @@ fn a_file_without_a_user_stops_the_start() {
 
 #[test]
 fn a_server_that_demands_credentials_is_down_and_status_says_why() {
-    let folder = TempDir::new().expect("a folder");
-    let users = file(&folder, "users", "router:right\n");
+    let directory = TempDir::new().expect("a folder");
+    let users = file(&directory, "users", "router:right\n");
     let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1", "-Y", &users]);
     let without = Process::start(
         Program::Router,
@@ -114,7 +114,7 @@ fn a_server_that_demands_credentials_is_down_and_status_says_why() {
     );
     for router in [
         without,
-        router(&server, &file(&folder, "login", "router:mistyped\n")),
+        router(&server, &file(&directory, "login", "router:mistyped\n")),
     ] {
         let mut client = Client::connect(router.addr());
         let reply = client.try_set("key", 0, b"v").expect("a reply");

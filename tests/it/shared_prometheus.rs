@@ -296,8 +296,8 @@ fn a_server_of_two_pools_is_reported_once_and_two_with_one_name_are_both_reporte
         "pools": {"one": {"servers": [named("a", 0), named("b", 1)]}, "two": {"servers": [named("a", 2), named("b", 1)]}},
         "route": {"type": "PrefixSelectorRoute", "policies": {"one:": "PoolRoute|one"}, "wildcard": "PoolRoute|two"},
     });
-    let folder = TempDir::new().expect("a scratch folder");
-    let router = Process::start_router(folder.path(), &config.to_string(), &["-t", "1"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let router = Process::start_router(directory.path(), &config.to_string(), &["-t", "1"]);
     eventually(TIMEOUT, "each server has its own limit", || {
         let metrics = scrape::metrics(router.admin());
         let of = |name| {

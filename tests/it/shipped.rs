@@ -23,7 +23,7 @@ use tests::{
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Runs a program with the `/etc` and `/var` of the current folder. The program may itself lie under `/var`.
+/// Runs a program with the `/etc` and `/var` of the current directory. The program may itself lie under `/var`.
 const ENTER: &str = r#"mkdir -p ".${0%/*}"; mount --bind "${0%/*}" ".${0%/*}"
     mount --bind etc /etc; mount --rbind var /var; exec -a "$1" "$0" "${@:2}""#;
 
@@ -115,8 +115,8 @@ impl Host {
             "::1 localhost\n127.0.0.1 localhost\n10.0.0.2 hearth-coordinator\n",
         );
         host.write("etc/host.conf", "multi on\n");
-        for folder in ["var/lib/hearth", "var/lib/hearth-router"] {
-            fs::create_dir_all(host.root.path().join(folder)).expect("a folder");
+        for directory in ["var/lib/hearth", "var/lib/hearth-router"] {
+            fs::create_dir_all(host.root.path().join(directory)).expect("a folder");
         }
         host
     }

@@ -74,9 +74,9 @@ fn held_old(client: &mut Client, keys: &[String]) -> usize {
         .count()
 }
 
-fn debt_files(folder: &Path) -> Vec<PathBuf> {
+fn debt_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
             files.extend(debt_files(&path));
@@ -210,8 +210,8 @@ fn a_damaged_spool_flushes_the_replica_and_serves_no_stale_value() {
 #[test]
 #[ignore = "needs root"]
 fn a_spool_that_cannot_be_written_makes_the_delete_an_error() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let disk = folder.path().join("disk");
+    let directory = TempDir::new().expect("a scratch folder");
+    let disk = directory.path().join("disk");
     fs::create_dir(&disk).expect("a folder");
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=64k", "tmpfs"])
@@ -222,7 +222,7 @@ fn a_spool_that_cannot_be_written_makes_the_delete_an_error() {
         return;
     }
     let mounted = Mounted(disk.clone());
-    let replicas = Replicas::start_with(2, vec![disk.join("spool")], ALONE, folder);
+    let replicas = Replicas::start_with(2, vec![disk.join("spool")], ALONE, directory);
     let mut client = replicas.client(0);
     replicas.freeze(1);
     let mut acknowledged = Vec::new();
@@ -331,7 +331,7 @@ fn without_a_spool_a_delete_that_misses_a_replica_is_an_error() {
     cluster.servers[1].freeze();
     let reply = client.ask("delete k");
     assert!(reply.starts_with("SERVER_ERROR"), "{reply}");
-    // Even without a state folder, the router replays the missed writes as deletes as long as it keeps
+    // Even without a state directory, the router replays the missed writes as deletes as long as it keeps
     // running. Then it copies the new values.
     client.set("other", "new");
     cluster.servers[1].signal(rustix::process::Signal::CONT);

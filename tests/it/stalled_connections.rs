@@ -84,10 +84,10 @@ fn check(pool: &str, program: Program) {
     }
     let node = Process::start(program, &["-m", "64"]);
     let sidecar = Sidecar::start(node.addr());
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let (server, state) = (
         format!("n0={}", sidecar.addr),
-        folder.path().display().to_string(),
+        directory.path().display().to_string(),
     );
     let args = [
         pool,

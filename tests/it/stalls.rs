@@ -93,8 +93,8 @@ fn without_replicas_a_request_waits_two_seconds_and_its_server_is_then_down() {
 
 #[test]
 fn an_add_that_times_out_deletes_only_its_own_value_in_each_protocol() {
-    let (servers, folder) = (nodes(1), TempDir::new().expect("a scratch folder"));
-    let (list, state) = (server_list(&servers), folder.path().display().to_string());
+    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let (list, state) = (server_list(&servers), directory.path().display().to_string());
     let args = [
         "--sharded",
         &list,

@@ -208,8 +208,8 @@ fn chart_values(text: &str) -> BTreeSet<String> {
 fn the_chart_keeps_its_values() {
     let now = chart_values(&read("../ops/helm/hearth/values.yaml"));
     assert!(now.contains("router.service.port"), "{now:#?}");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("surface/values");
-    for file in fs::read_dir(folder).expect("the saved values") {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("surface/values");
+    for file in fs::read_dir(directory).expect("the saved values") {
         let before = chart_values(&read(file.expect("a file").path()));
         assert_kept(before, |path| now.contains(path));
     }

@@ -164,7 +164,7 @@ fn a_composed_cluster_serves() {
             assert_eq!(client.get(key).as_deref(), Some(b"v".as_slice()), "{file}: {key}");
         }
         // Count these keys directly instead of using the nodes' item counts, because a router with a state
-        // folder stores its own marker item on them.
+        // directory stores its own marker item on them.
         let held: usize = nodes
             .iter()
             .map(|node| {

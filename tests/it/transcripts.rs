@@ -30,7 +30,7 @@ fn subjects(cluster: &Cluster) -> Vec<Subject> {
     subjects
 }
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("transcripts")
 }
 
@@ -45,7 +45,7 @@ fn delete_keys_of(case: &Case, client: &mut Client) {
 
 /// Replays one file three times: at once, byte by byte, pipelined. Every failing case is listed, not only the first.
 fn replay(file: &str, against: Against) {
-    let mut cases = transcript::read(&folder().join(format!("{file}.txt")));
+    let mut cases = transcript::read(&directory().join(format!("{file}.txt")));
     assert!(!cases.is_empty(), "{file}.txt has no case");
     let cluster = match against.start() {
         Ok(cluster) => cluster,
@@ -162,7 +162,7 @@ transcripts!(
 
 #[test]
 fn every_transcript_is_replayed() {
-    let names = fs::read_dir(folder())
+    let names = fs::read_dir(directory())
         .expect("the folder of transcripts")
         .map(|entry| entry.expect("an entry").path());
     let kept: BTreeSet<String> = names

@@ -271,8 +271,8 @@ fn a_change_costs_no_hits_with_memcacheds() {
 #[test]
 #[ignore = "slow"]
 fn claims_left_by_a_killed_router_are_misses_for_the_next_router() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let state = folder.path().display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let state = directory.path().display().to_string();
     let args = ["--state", &state, "--migration-rate", "1"];
     let (servers, mut router) = start(Program::CacheNode, 4, &args);
     let names: Vec<String> = (0..500).map(|key| format!("key-{key}")).collect();
@@ -309,12 +309,12 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     if let Err(why) = Program::Memcached.locate() {
         return crate::skipped("a memcached with extstore", &why);
     }
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     // memcached runs as another user.
-    std::fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).expect("permissions");
+    std::fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("permissions");
     let disk = format!(
         "ext_page_size=16,ext_wbuf_size=2,ext_path={}/items:512M",
-        folder.path().display()
+        directory.path().display()
     );
     let old = Process::start(Program::CacheNode, &["-m", "256", "-t", "1"]);
     let new = Process::start(Program::Memcached, &["-m", "64", "-t", "1", "-o", &disk]);

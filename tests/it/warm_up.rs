@@ -18,15 +18,15 @@ fn start(route: &str) -> ([Process; 2], [Process; 2], TempDir) {
     let config = format!(
         r#"{{"pools": {{"cold": {{"servers": ["{cold}"]}}, "warm": {{"servers": ["{warm}"]}}}}, "route": {route}}}"#
     );
-    let folder = TempDir::new().expect("a scratch folder");
-    let routers = [(); 2].map(|()| Process::start_router(folder.path(), &config, &["-t", "2"]));
-    (routers, nodes, folder)
+    let directory = TempDir::new().expect("a scratch folder");
+    let routers = [(); 2].map(|()| Process::start_router(directory.path(), &config, &["-t", "2"]));
+    (routers, nodes, directory)
 }
 
 /// Races gets through one router against deletes through the other. Returns the keys that still exist
 /// afterwards.
 fn come_back(route: &str, rounds: usize) -> Vec<String> {
-    let (routers, nodes, _folder) = start(route);
+    let (routers, nodes, _directory) = start(route);
     let mut warm = Client::connect(nodes[1].addr());
     let [mut reader, mut deleter] = routers.each_ref().map(|router| Client::connect(router.addr()));
     let mut back = Vec::new();

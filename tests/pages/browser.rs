@@ -42,14 +42,14 @@ pub(crate) fn expect_to_fit_a_phone(admin: SocketAddr) {
     }, 4000)</script>"#;
     // Only a frame can be this narrow, and the admin port forbids frames. So the test shows a copy of the page,
     // without the policy that would block the measuring script.
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let page =
         scrape::get(admin, "/")
             .1
             .replacen("<title>", &format!("<base href=\"http://{admin}/\"><title>"), 1);
     let page = page.replacen("Content-Security-Policy", "", 1);
-    fs::write(folder.path().join("page.html"), page + measure).expect("written");
-    let frame = folder.path().join("frame.html");
+    fs::write(directory.path().join("page.html"), page + measure).expect("written");
+    let frame = directory.path().join("frame.html");
     fs::write(
         &frame,
         r#"<iframe src="page.html" width="400" height="800"></iframe>"#,

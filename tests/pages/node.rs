@@ -69,8 +69,8 @@ impl Drop for Readers {
 #[test]
 #[ignore = "needs chromium"]
 fn a_hit_rate_drop_is_shown_with_its_cause_and_survives_a_restart() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let persist = ["--persist", folder.path().to_str().expect("a plain path")];
+    let directory = tempfile::tempdir().expect("a folder");
+    let persist = ["--persist", directory.path().to_str().expect("a plain path")];
     let mut node = Process::start(Program::CacheNode, &persist);
     let (server, admin) = (node.addr(), node.admin());
     let mut client = Client::connect(server);

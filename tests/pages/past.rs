@@ -13,9 +13,9 @@ use tests::{
 
 use crate::browser;
 
-/// A state folder with two days of 94 % hits. From `drop_at` on, evictions lower that to 56 % for 20 minutes.
+/// A state directory with two days of 94 % hits. From `drop_at` on, evictions lower that to 56 % for 20 minutes.
 fn state(drop_at: u64) -> TempDir {
-    let (mut history, folder) = (History::default(), TempDir::new().expect("a folder"));
+    let (mut history, directory) = (History::default(), TempDir::new().expect("a folder"));
     for at in (unix_seconds() - 2 * 86_400..unix_seconds()).step_by(10) {
         let evicted = if (drop_at..drop_at + 1200).contains(&at) {
             38.0
@@ -33,8 +33,8 @@ fn state(drop_at: u64) -> TempDir {
     }
     history.mark(drop_at - 7200, Tone::Plain, "An earlier event");
     history.mark(drop_at + 600, Tone::Plain, "An event of the drop");
-    history::save(folder.path(), &history).expect("saved");
-    folder
+    history::save(directory.path(), &history).expect("saved");
+    directory
 }
 
 fn router(servers: &str, state: &TempDir) -> Process {

@@ -89,8 +89,8 @@ fn a_server_that_is_lost_and_replaced_explains_the_fall_of_the_hit_rate() {
         .map(|_| Process::start(Program::CacheNode, &["-t", "1"]))
         .collect();
     let list = server_list(&servers);
-    let folder = tempfile::tempdir().expect("a folder");
-    let state = folder.path().to_str().expect("a plain path");
+    let directory = tempfile::tempdir().expect("a folder");
+    let state = directory.path().to_str().expect("a plain path");
     let args = ["--sharded", &list, "--state", state];
     let mut router = Process::start(Program::Router, &args);
     let admin = router.admin();
@@ -204,8 +204,8 @@ fn the_page_of_a_cluster_fits_a_phone() {
         "cache-node-0.cache-node.production.svc.cluster.local={}",
         server.addr()
     );
-    let folder = tempfile::tempdir().expect("a folder");
-    let state = folder.path().to_str().expect("a plain path");
+    let directory = tempfile::tempdir().expect("a folder");
+    let state = directory.path().to_str().expect("a plain path");
     let router = Process::start(
         Program::Router,
         &["--sharded", &list, "--coordinator", "own", "--state", state],

@@ -46,22 +46,22 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub struct Address {
     kind: Kind,
-    /// The folder that contains the database's Unix socket.
-    folder: PathBuf,
+    /// The directory that contains the database's Unix socket.
+    directory: PathBuf,
     mysql: Option<PathBuf>,
 }
 
-/// A database server with its data in a folder of its own.
+/// A database server with its data in a directory of its own.
 #[derive(Debug)]
 pub struct Database {
     kind: Kind,
-    folder: TempDir,
+    directory: TempDir,
     /// Extra command line arguments for the server.
     args: Vec<String>,
     server: Option<Child>,
-    /// The folder of MySQL's programs, if they run in place of MariaDB's.
+    /// The directory of MySQL's programs, if they run in place of MariaDB's.
     mysql: Option<PathBuf>,
-    /// The folder of PostgreSQL's programs, if they are not the system's.
+    /// The directory of PostgreSQL's programs, if they are not the system's.
     postgres: Option<PathBuf>,
 }
 
@@ -72,11 +72,11 @@ fn found(program: &str) -> Result<PathBuf, String> {
         .flatten()
         .flatten();
     let debian = debian.map(|version| version.path().join("bin"));
-    let folders = std::env::split_paths(&path);
+    let directories = std::env::split_paths(&path);
     let mut places = debian
-        .chain(folders)
+        .chain(directories)
         .chain(["/usr/sbin".into()])
-        .map(|folder| folder.join(program));
+        .map(|directory| directory.join(program));
     places
         .find(|path| path.is_file())
         .ok_or_else(|| format!("no {program}"))
@@ -100,7 +100,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Finds the programs of a PostgreSQL that `tests/install` has installed. If the user `postgres` cannot reach them,
-/// they are copied into the folder `scratch`.
+/// they are copied into the directory `scratch`.
 fn postgres_programs(version: u32, scratch: &Path) -> Result<PathBuf, String> {
     let target = std::env::var_os("CARGO_TARGET_DIR");
     let target = target.map_or_else(
@@ -108,9 +108,11 @@ fn postgres_programs(version: u32, scratch: &Path) -> Result<PathBuf, String> {
         PathBuf::from,
     );
     let installed = target.join(format!("postgresql-{version}")).canonicalize();
-    // A download that broke can leave the folder without programs.
-    let installed = (installed.ok().filter(|folder| folder.join("bin/initdb").exists()))
-        .ok_or_else(|| format!("no PostgreSQL {version}"))?;
+    // A download that broke can leave the directory without programs.
+    let installed = (installed
+        .ok()
+        .filter(|directory| directory.join("bin/initdb").exists()))
+    .ok_or_else(|| format!("no PostgreSQL {version}"))?;
     let reached = command(Path::new("test"), "postgres")
         .arg("-x")
         .arg(installed.join("bin/initdb"))
@@ -171,9 +173,9 @@ impl Database {
                     "--skip-test-db",
                 ])
                 .arg(format!("--datadir={data}"))
-                // Use a private temporary folder, because a starting MariaDB deletes other instances'
+                // Use a private temporary directory, because a starting MariaDB deletes other instances'
                 // temporary tables in a shared one.
-                .env("TMPDIR", database.folder.path())
+                .env("TMPDIR", database.directory.path())
                 .output(),
         };
         let made = made.map_err(|error| error.to_string())?;
@@ -182,11 +184,11 @@ impl Database {
         Ok(database)
     }
 
-    /// Starts MySQL from the folder `MYSQL_BIN`, or from the one in `PATH` that `tests/install` fills.
+    /// Starts MySQL from the directory `MYSQL_BIN`, or from the one in `PATH` that `tests/install` fills.
     pub fn start_mysql(args: &[&str]) -> Result<Self, String> {
         // Debian's `mysqld` is MariaDB, so look for a program that only MySQL has.
         let programs = match std::env::var_os("MYSQL_BIN") {
-            Some(folder) => PathBuf::from(folder),
+            Some(directory) => PathBuf::from(directory),
             None => found("ibd2sdi")?.with_file_name(""),
         };
         let mut database = Self::new(Kind::MariaDb, args)?;
@@ -198,7 +200,7 @@ impl Database {
         Ok(database)
     }
 
-    /// MySQL runs as the test's user, because another user may not reach the folder of its programs.
+    /// MySQL runs as the test's user, because another user may not reach the directory of its programs.
     fn mysqld(&self, programs: &Path) -> Command {
         let mut command = Command::new(programs.join("mysqld"));
         command.args([
@@ -216,21 +218,24 @@ impl Database {
         command.args(rustix::process::geteuid().is_root().then_some("--user=root"));
         command.arg(format!("--datadir={}", self.path("data")));
         command.arg(format!("--socket={}", self.path("mysql.sock")));
-        command.env("TMPDIR", self.folder.path());
+        command.env("TMPDIR", self.directory.path());
         command
     }
 
-    /// Prepares a folder for a database without initializing or starting it.
+    /// Prepares a directory for a database without initializing or starting it.
     fn new(kind: Kind, args: &[&str]) -> Result<Self, String> {
         found(kind.server())?;
-        let folder = TempDir::new().map_err(|error| error.to_string())?;
-        let owned = Command::new("chown").arg(kind.user()).arg(folder.path()).output();
+        let directory = TempDir::new().map_err(|error| error.to_string())?;
+        let owned = Command::new("chown")
+            .arg(kind.user())
+            .arg(directory.path())
+            .output();
         if rustix::process::geteuid().is_root() && !owned.is_ok_and(|owned| owned.status.success()) {
             return Err(format!("no user {}", kind.user()));
         }
         Ok(Self {
             kind,
-            folder,
+            directory,
             args: args.iter().map(|&arg| arg.to_owned()).collect(),
             server: None,
             mysql: None,
@@ -245,7 +250,7 @@ impl Database {
         let made = command(&self.program("pg_basebackup")?, self.kind.user())
             .args(["-U", "postgres", "-R", "-X", "stream", "-c", "fast", "--no-sync"])
             .args(["-D", &replica.path("data"), "-h"])
-            .arg(self.folder.path())
+            .arg(self.directory.path())
             .output()
             .map_err(|error| error.to_string())?;
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
@@ -280,14 +285,14 @@ impl Database {
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     /// Kills the server, if it is running, and starts it again.
     #[track_caller]
     pub fn restart(&mut self) {
         self.kill();
-        let (socket, data) = (self.folder.path().display().to_string(), self.path("data"));
+        let (socket, data) = (self.directory.path().display().to_string(), self.path("data"));
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
@@ -328,7 +333,7 @@ impl Database {
                 command
             }
         };
-        server.args(&self.args).env("TMPDIR", self.folder.path());
+        server.args(&self.args).env("TMPDIR", self.directory.path());
         let errors = log.try_clone().expect("a log");
         let server = server.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         self.server = Some(server.expect("the database starts"));
@@ -385,10 +390,10 @@ impl Database {
 
     /// The URL for the router's `--database` flag.
     pub fn url(&self) -> String {
-        let folder = self.folder.path().display();
+        let directory = self.directory.path().display();
         match self.kind {
-            Kind::Postgres => format!("postgres://postgres@/postgres?host={folder}"),
-            Kind::MariaDb => format!("mysql://root@/?socket={folder}/mysql.sock"),
+            Kind::Postgres => format!("postgres://postgres@/postgres?host={directory}"),
+            Kind::MariaDb => format!("mysql://root@/?socket={directory}/mysql.sock"),
         }
     }
 
@@ -396,16 +401,16 @@ impl Database {
         self.kind
     }
 
-    /// The folder that contains the database's Unix socket.
+    /// The directory that contains the database's Unix socket.
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// The database's address, which stays valid across restarts.
     pub fn address(&self) -> Address {
         Address {
             kind: self.kind,
-            folder: self.folder.path().to_owned(),
+            directory: self.directory.path().to_owned(),
             mysql: self.mysql.clone(),
         }
     }
@@ -419,7 +424,7 @@ impl Database {
 
 impl Address {
     fn client_command(&self) -> Command {
-        let folder = self.folder.display().to_string();
+        let directory = self.directory.display().to_string();
         let mut command = match self.kind {
             Kind::Postgres => Command::new("psql"),
             Kind::MariaDb => Command::new(
@@ -436,7 +441,7 @@ impl Address {
                 "-U",
                 "postgres",
                 "-h",
-                &folder,
+                &directory,
                 "postgres",
             ]),
             Kind::MariaDb => command.args([
@@ -449,7 +454,7 @@ impl Address {
                 "-u",
                 "root",
                 "-S",
-                &format!("{folder}/mysql.sock"),
+                &format!("{directory}/mysql.sock"),
             ]),
         };
         command

@@ -15,7 +15,7 @@ use crate::{eventually, ports, scrape};
 
 #[derive(Debug)]
 pub struct Etcd {
-    folder: TempDir,
+    directory: TempDir,
     client: SocketAddr,
     peer: SocketAddr,
     secured: Option<Secured>,
@@ -31,7 +31,7 @@ struct Secured {
 }
 
 fn start(
-    folder: &TempDir,
+    directory: &TempDir,
     client: SocketAddr,
     peer: SocketAddr,
     secured: Option<&Secured>,
@@ -43,7 +43,7 @@ fn start(
         command.args(["--cert-file", cert, "--key-file", key]);
     }
     command
-        .args(["--data-dir", &folder.path().display().to_string()])
+        .args(["--data-dir", &directory.path().display().to_string()])
         .args(["--listen-client-urls", &clients])
         .args(["--advertise-client-urls", &clients])
         .args(["--listen-peer-urls", &peer])
@@ -67,10 +67,10 @@ impl Etcd {
     }
 
     fn start_as(secured: Option<Secured>) -> io::Result<Self> {
-        let (folder, client, peer) = (TempDir::new()?, ports::unused_address(), ports::unused_address());
+        let (directory, client, peer) = (TempDir::new()?, ports::unused_address(), ports::unused_address());
         Ok(Self {
-            child: start(&folder, client, peer, secured.as_ref())?,
-            folder,
+            child: start(&directory, client, peer, secured.as_ref())?,
+            directory,
             client,
             peer,
             secured,
@@ -136,7 +136,7 @@ impl Etcd {
     pub fn restart(&mut self) {
         self.kill();
         self.child =
-            start(&self.folder, self.client, self.peer, self.secured.as_ref()).expect("it starts again");
+            start(&self.directory, self.client, self.peer, self.secured.as_ref()).expect("it starts again");
     }
 
     /// Stops etcd, copies its data, and starts it again.
@@ -146,7 +146,7 @@ impl Etcd {
         let backup = TempDir::new().expect("a scratch folder");
         let copied = Command::new("cp")
             .arg("-a")
-            .arg(self.folder.path().join("."))
+            .arg(self.directory.path().join("."))
             .arg(backup.path())
             .status();
         assert!(copied.is_ok_and(|status| status.success()));
@@ -157,11 +157,11 @@ impl Etcd {
     #[track_caller]
     pub fn restart_from(&mut self, backup: TempDir) {
         self.kill();
-        self.folder = backup;
+        self.directory = backup;
         self.restart();
     }
 
-    /// Restarts etcd with an empty data folder.
+    /// Restarts etcd with an empty data directory.
     #[track_caller]
     pub fn restart_empty(&mut self) {
         self.restart_from(TempDir::new().expect("a scratch folder"));

@@ -55,12 +55,12 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// In `server_args`, this stands for a folder that only this server uses.
-    pub const OWN_FOLDER: &str = "{folder}";
+    /// In `server_args`, this stands for a directory that only this server uses.
+    pub const OWN_DIRECTORY: &str = "{folder}";
 
-    fn args_of_server<'p>(&'p self, folder: &'p Path) -> Vec<&'p str> {
+    fn args_of_server<'p>(&'p self, directory: &'p Path) -> Vec<&'p str> {
         let more = self.server_args.iter().map(|arg| match arg.as_str() {
-            Self::OWN_FOLDER => folder.to_str().expect("a plain path"),
+            Self::OWN_DIRECTORY => directory.to_str().expect("a plain path"),
             arg => arg,
         });
         ["-m", "64", "-t", "1"].into_iter().chain(more).collect()
@@ -73,7 +73,7 @@ struct Server {
     process: Process,
     /// The fault proxy between the routers and this server.
     link: FaultProxy,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 #[derive(Debug)]
@@ -93,23 +93,23 @@ pub struct Fleet {
     routers: Vec<Router>,
     servers: Vec<Server>,
     pub etcd: Option<Etcd>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Fleet {
     /// Starts the fleet that `plan` describes. The routers use the servers `picked`.
     #[track_caller]
     pub fn start(plan: Plan, picked: &[usize]) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let etcd = (plan.agreement == Agreement::Etcd).then(|| Etcd::start().expect("etcd starts"));
         let server = |server| {
-            let folder = folder.path().join(format!("server-{server}"));
-            let process = Process::start(plan.server, &plan.args_of_server(&folder));
+            let directory = directory.path().join(format!("server-{server}"));
+            let process = Process::start(plan.server, &plan.args_of_server(&directory));
             let link = FaultProxy::start(process.addr());
             Server {
                 process,
                 link,
-                folder,
+                directory,
             }
         };
         let servers = (0..plan.servers).map(server).collect();
@@ -117,14 +117,14 @@ impl Fleet {
             process: None,
             link: None,
             ports: [0; 2],
-            state: folder.path().join(format!("router-{router}")),
+            state: directory.path().join(format!("router-{router}")),
         };
         let mut fleet = Self {
             routers: (0..plan.routers).map(router).collect(),
             servers,
             etcd,
             plan,
-            _folder: folder,
+            _directory: directory,
         };
         for router in 0..fleet.plan.routers {
             fleet.start_router(router, picked);
@@ -138,14 +138,14 @@ impl Fleet {
         picked.iter().map(one).collect()
     }
 
-    /// Starts a stopped router with its existing state folder, and with the servers `picked` on its command
+    /// Starts a stopped router with its existing state directory, and with the servers `picked` on its command
     /// line.
     #[track_caller]
     pub fn start_router(&mut self, router: usize, picked: &[usize]) {
         self.start_router_with(router, picked, &[]);
     }
 
-    /// Replaces a running router by a new process, which takes over its ports and its state folder.
+    /// Replaces a running router by a new process, which takes over its ports and its state directory.
     #[track_caller]
     pub fn take_over(&mut self, router: usize, picked: &[usize]) {
         let mut old = self.routers[router].process.take().expect("it runs");
@@ -256,9 +256,9 @@ impl Fleet {
     #[track_caller]
     pub fn restart_server(&mut self, server: usize) {
         let port = self.servers[server].process.addr().port().to_string();
-        let folder = self.servers[server].folder.clone();
+        let directory = self.servers[server].directory.clone();
         let mut args = vec!["-l", "127.0.0.1", "-p", &port];
-        args.extend(self.plan.args_of_server(&folder));
+        args.extend(self.plan.args_of_server(&directory));
         if self.plan.server.is_stock() {
             args.extend(["-U", "0", "-u", "root"]);
         }

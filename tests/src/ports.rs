@@ -41,13 +41,13 @@ impl Reserved {
 
     fn lock_a_block(&mut self) {
         let user = rustix::process::geteuid().as_raw();
-        let folder = std::env::temp_dir().join(format!("hearth-test-ports-{user}"));
-        fs::create_dir_all(&folder).expect("a folder for the locks");
+        let directory = std::env::temp_dir().join(format!("hearth-test-ports-{user}"));
+        fs::create_dir_all(&directory).expect("a folder for the locks");
         // Begin at a random block of ports, so that a test seldom gets the ports of the test before it.
         let start = rand::random_range(0..BLOCKS);
         let mut blocks = (0..BLOCKS).map(|step| FIRST_PORT + (start + step) % BLOCKS * BLOCK_PORTS);
         let locked = blocks.find_map(|first| {
-            let file = File::create(folder.join(first.to_string())).expect("a lock file");
+            let file = File::create(directory.join(first.to_string())).expect("a lock file");
             file.try_lock().is_ok().then_some((first, file))
         });
         let (first, lock) = locked.expect("a free block of ports");

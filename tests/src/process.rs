@@ -68,30 +68,30 @@ impl Program {
 }
 
 fn ours(name: &str) -> Result<PathBuf, String> {
-    let folder = match std::env::var_os("HEARTH_BIN_DIR") {
-        Some(folder) => PathBuf::from(folder),
-        None => folder_of_this_build()?,
+    let directory = match std::env::var_os("HEARTH_BIN_DIR") {
+        Some(directory) => PathBuf::from(directory),
+        None => directory_of_this_build()?,
     };
-    let path = folder.join(name);
+    let path = directory.join(name);
     path.is_file().then_some(path).ok_or_else(|| {
         format!(
-            "no {name} in {folder:?}: run `cargo test --workspace`, which builds it, or set HEARTH_BIN_DIR"
+            "no {name} in {directory:?}: run `cargo test --workspace`, which builds it, or set HEARTH_BIN_DIR"
         )
     })
 }
 
-/// Cargo puts a test into `FOLDER/deps`, and the programs of the same build into `FOLDER`.
-fn folder_of_this_build() -> Result<PathBuf, String> {
+/// Cargo puts a test into `DIRECTORY/deps`, and the programs of the same build into `DIRECTORY`.
+fn directory_of_this_build() -> Result<PathBuf, String> {
     let test = std::env::current_exe().map_err(|error| format!("the path of this test: {error}"))?;
-    let folder = test.ancestors().nth(2).map(Path::to_owned);
-    folder.ok_or_else(|| format!("{test:?} is not in a build folder: set HEARTH_BIN_DIR"))
+    let directory = test.ancestors().nth(2).map(Path::to_owned);
+    directory.ok_or_else(|| format!("{test:?} is not in a build folder: set HEARTH_BIN_DIR"))
 }
 
 /// Returns the path of a program on `PATH`, or the reason why there is none.
 pub fn on_path(name: &str) -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
-        .map(|folder| folder.join(name))
+        .map(|directory| directory.join(name))
         .find(|path| path.is_file());
     found.ok_or_else(|| format!("no {name} on PATH"))
 }
@@ -204,8 +204,8 @@ impl Process {
 
     /// Writes `config` to `router.json` in `folder` and starts a router with it.
     #[track_caller]
-    pub fn start_router(folder: &Path, config: &str, args: &[&str]) -> Self {
-        let path = folder.join("router.json");
+    pub fn start_router(directory: &Path, config: &str, args: &[&str]) -> Self {
+        let path = directory.join("router.json");
         fs::write(&path, config).expect("the config is written");
         let file = path.to_str().expect("a plain path");
         let args: Vec<&str> = ["-c", file].into_iter().chain(args.iter().copied()).collect();

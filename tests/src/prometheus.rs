@@ -15,7 +15,7 @@ use crate::{eventually, scrape};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The path of the repository's `ops/` folder, which has the files shipped to operators.
+/// The path of the repository's `ops/` directory, which has the files shipped to operators.
 pub fn ops() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops")
 }
@@ -25,7 +25,7 @@ pub fn ops() -> PathBuf {
 pub struct Prometheus {
     child: Child,
     address: SocketAddr,
-    // The folder with Prometheus's configuration, data and log.
+    // The directory with Prometheus's configuration, data and log.
     scratch: TempDir,
 }
 
@@ -55,15 +55,15 @@ impl Prometheus {
         let text = fs::read_to_string(from.join("prometheus.yml")).map_err(|error| error.to_string())?;
         let config = scratch.path().join("prometheus.yml");
         fs::write(&config, hurried(&text)).map_err(|error| error.to_string())?;
-        let folder = scratch.path().join("targets");
-        fs::create_dir(&folder).map_err(|error| error.to_string())?;
+        let directory = scratch.path().join("targets");
+        fs::create_dir(&directory).map_err(|error| error.to_string())?;
         for (job, ..) in targets {
             let groups = targets.iter().filter(|(of, ..)| of == job).map(|(_, cluster, addresses)| {
                 serde_json::json!({"targets": addresses, "labels": {"cluster": cluster, "namespace": "cache"}})
             });
             // Write the targets file as JSON, which is valid YAML.
             let document = Value::from_iter(groups).to_string();
-            fs::write(folder.join(format!("{job}.yml")), document).map_err(|error| error.to_string())?;
+            fs::write(directory.join(format!("{job}.yml")), document).map_err(|error| error.to_string())?;
         }
         let address = crate::ports::unused_address();
         let log = File::create(scratch.path().join("log")).map_err(|error| error.to_string())?;

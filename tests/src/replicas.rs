@@ -28,23 +28,23 @@ pub struct Replicas {
     addrs: Vec<SocketAddr>,
     spools: Vec<PathBuf>,
     more: Vec<String>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Replicas {
-    /// Starts `nodes` cache nodes and `routers` routers, each router with its own state folder.
+    /// Starts `nodes` cache nodes and `routers` routers, each router with its own state directory.
     #[track_caller]
     pub fn start(nodes: usize, routers: usize, more: &[&str]) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let spools = (0..routers)
-            .map(|router| folder.path().join(format!("spool-{router}")))
+            .map(|router| directory.path().join(format!("spool-{router}")))
             .collect();
-        Self::start_with(nodes, spools, more, folder)
+        Self::start_with(nodes, spools, more, directory)
     }
 
-    /// Starts the nodes, and one router for each state folder in `spools`.
+    /// Starts the nodes, and one router for each state directory in `spools`.
     #[track_caller]
-    pub fn start_with(nodes: usize, spools: Vec<PathBuf>, more: &[&str], folder: TempDir) -> Self {
+    pub fn start_with(nodes: usize, spools: Vec<PathBuf>, more: &[&str], directory: TempDir) -> Self {
         let nodes: Vec<Process> = (0..nodes)
             .map(|_| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]))
             .collect();
@@ -60,7 +60,7 @@ impl Replicas {
             addrs,
             spools,
             more: more.iter().map(|&arg| arg.to_owned()).collect(),
-            folder,
+            directory,
         };
         for router in 0..replicas.routers.len() {
             replicas.start_router(router);
@@ -69,14 +69,14 @@ impl Replicas {
     }
 
     pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     pub fn spool(&self, router: usize) -> &std::path::Path {
         &self.spools[router]
     }
 
-    /// Starts a stopped router with its existing state folder.
+    /// Starts a stopped router with its existing state directory.
     #[track_caller]
     pub fn start_router(&mut self, router: usize) {
         let list: Vec<String> = self.links[router]

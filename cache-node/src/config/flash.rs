@@ -1,4 +1,4 @@
-//! Parses the flash tier's options: `--flash FOLDER:SIZE` and memcached's `-o ext_path=FILE:SIZE`.
+//! Parses the flash tier's options: `--flash DIRECTORY:SIZE` and memcached's `-o ext_path=FILE:SIZE`.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use service::amount;
 
 use super::{ConfigError, bad};
 
-/// The name of the flash file inside the `--flash` folder.
+/// The name of the flash file inside the `--flash` directory.
 const FILE: &str = "items.flash";
 
 /// Maximum number of flash drives per node. It is limited because each drive needs eleven threads.
@@ -40,15 +40,15 @@ impl FlashFile {
     }
 
     /// Parses all values of `--flash`, or else those of `-o ext_path`.
-    pub(super) fn all(folders: &[String], files: &[String]) -> Result<Vec<Self>, ConfigError> {
-        let mut all: Vec<Self> = match folders {
+    pub(super) fn all(directories: &[String], files: &[String]) -> Result<Vec<Self>, ConfigError> {
+        let mut all: Vec<Self> = match directories {
             [] => files
                 .iter()
                 .map(|text| Self::of_memcached(text))
                 .collect::<Result<_, _>>()?,
-            folders => folders
+            directories => directories
                 .iter()
-                .map(|text| Self::in_folder(text))
+                .map(|text| Self::in_directory(text))
                 .collect::<Result<_, _>>()?,
         };
         // Remove duplicates, because the configuration file and the command line may name the same drive.
@@ -67,13 +67,13 @@ impl FlashFile {
         Ok(all)
     }
 
-    /// Parses the `FOLDER:SIZE` value of `--flash`.
-    pub(super) fn in_folder(text: &str) -> Result<Self, ConfigError> {
-        let (folder, size) = text.rsplit_once(':').ok_or_else(|| {
+    /// Parses the `DIRECTORY:SIZE` value of `--flash`.
+    pub(super) fn in_directory(text: &str) -> Result<Self, ConfigError> {
+        let (directory, size) = text.rsplit_once(':').ok_or_else(|| {
             let why = format!("expected DIR:SIZE, such as /var/cache/hearth:100g, not `{text}`");
             bad("flash", why)
         })?;
-        Self::new("flash", PathBuf::from(folder.trim()).join(FILE), size)
+        Self::new("flash", PathBuf::from(directory.trim()).join(FILE), size)
     }
 
     /// Parses the `FILE:SIZE` value of memcached's `-o ext_path`. A trailing `:` and drive class is ignored.
@@ -112,7 +112,7 @@ mod tests {
             ("/var/cache/hearth:500g", "/var/cache/hearth/items.flash", 500),
             ("C:\\odd:name: 1 GiB", "C:\\odd:name/items.flash", 1),
         ] {
-            let file = FlashFile::in_folder(text).unwrap();
+            let file = FlashFile::in_directory(text).unwrap();
             assert_eq!((file.path, file.size_bytes), (path.into(), gibibytes << 30));
         }
         let file = FlashFile::of_memcached("/data/file:90G:default").unwrap();
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_large_drive_gets_several_files() {
-        let pieces: Vec<_> = FlashFile::in_folder("/ssd:3t").unwrap().pieces().collect();
+        let pieces: Vec<_> = FlashFile::in_directory("/ssd:3t").unwrap().pieces().collect();
         let piece = |path: &str| FlashFile {
             path: path.into(),
             size_bytes: 3 << 39,
@@ -136,7 +136,7 @@ mod tests {
             ("/var/cache:500", "has no unit"),
             ("/var/cache:1m", "expected a size from 16MiB to 64TiB"),
         ] {
-            let error = FlashFile::in_folder(text).unwrap_err().to_string();
+            let error = FlashFile::in_directory(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

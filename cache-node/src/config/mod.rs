@@ -54,7 +54,7 @@ pub struct Config {
     pub connection_memory_bytes: u64,
     /// How the node announces itself to a cluster (`--gossip-seed`). Default none.
     pub gossip: Option<Gossip>,
-    /// Folder where the items are saved at a clean shutdown and loaded at the next start (`--persist`, `-e`).
+    /// Directory where the items are saved at a clean shutdown and loaded at the next start (`--persist`, `-e`).
     /// Default none: the cache starts empty.
     pub persist: Option<PathBuf>,
     /// The flash file for items that do not fit in memory (`--flash`, `-o ext_path`). Default none.

@@ -364,9 +364,9 @@ impl Settings {
 
     /// Validates the options of the flash tier.
     fn check_flash(&self, config: &mut Config) -> Result<(), ConfigError> {
-        let [folders, files] =
+        let [directories, files] =
             [&self.flash, &self.ext_path].map(|given| given.as_deref().unwrap_or_default());
-        let mut all = FlashFile::all(folders, files)?.into_iter();
+        let mut all = FlashFile::all(directories, files)?.into_iter();
         config.flash = all.next();
         config.more_flash = all.collect();
         config.flash_optional = self.flash_optional.unwrap_or(false) && config.flash.is_some();

@@ -44,9 +44,9 @@ pub(super) fn check(config: &Config) -> Result<(), StartError> {
 
 /// Checks that this process has permission to create a file at `path`.
 fn may_write_in(path: &Path) -> Result<(), StartError> {
-    let folder = match path.parent() {
-        Some(folder) if folder.as_os_str().is_empty() => Path::new("."),
-        Some(folder) => folder,
+    let directory = match path.parent() {
+        Some(directory) if directory.as_os_str().is_empty() => Path::new("."),
+        Some(directory) => directory,
         None => {
             return Err(StartError::system(
                 format!("create a file at {}", path.display()),
@@ -54,7 +54,7 @@ fn may_write_in(path: &Path) -> Result<(), StartError> {
             ));
         }
     };
-    access(folder, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
+    access(directory, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
         StartError::system(
             format!("create a file at {}", path.display()),
             io::Error::from(error),

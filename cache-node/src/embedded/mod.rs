@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{Additions, Detach, Invocation, parse_with_additions};
 pub use crate::config::{Config, ConfigError, Listen, UnixSocket};
-pub use crate::folders::FolderError;
+pub use crate::directories::FolderError;
 use crate::log;
 pub use crate::net::StartError;
 use crate::net::{self, Bound};

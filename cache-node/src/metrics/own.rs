@@ -128,7 +128,7 @@ fn process(page: &mut Exposition, s: &Sample<'_>) {
     let outcomes = [
         "warm", "first", "unclean", "outdated", "version", "config", "clock", "damaged",
     ];
-    let start = s.node.folder.as_ref().map(|folder| folder.restored);
+    let start = s.node.directory.as_ref().map(|directory| directory.restored);
     let restored = |outcome| start.is_some_and(|restored| restored.outcome == outcome);
     metrics! { page;
         gauge "cache_node_build_info" by "version" = [(service::internal::version(), 1)], "Always 1. The label has the version of Hearth.";

@@ -19,7 +19,7 @@ use crate::stats::tcp_name;
 use crate::store::Store;
 
 /// Binds all configured addresses, with one TCP listener per worker. Calls `give_up_root` after the last step
-/// that may need root, and before the `--persist` folder is opened.
+/// that may need root, and before the `--persist` directory is opened.
 pub(crate) fn bind(
     mut config: Config,
     additions: Additions,

@@ -36,7 +36,7 @@ pub enum StartError {
         /// The configured path of the Unix socket.
         path: PathBuf,
     },
-    /// A file or folder of the configuration cannot be used.
+    /// A file or directory of the configuration cannot be used.
     #[error(transparent)]
     Node(#[from] NodeError),
     /// Another system call failed during startup.

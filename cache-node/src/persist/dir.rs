@@ -1,4 +1,4 @@
-//! File access within the `--persist` folder. Symbolic links are not followed and created files are always
+//! File access within the `--persist` directory. Symbolic links are not followed and created files are always
 //! new, so another user cannot redirect writes by planting links.
 
 use std::fs::File;
@@ -12,7 +12,7 @@ use rustix::process::{getegid, geteuid, getgroups};
 /// The unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
 
-/// An open handle to the `--persist` folder. Files are accessed relative to it.
+/// An open handle to the `--persist` directory. Files are accessed relative to it.
 #[derive(Debug)]
 pub(super) struct Dir(File);
 
@@ -21,7 +21,7 @@ impl Dir {
         File::open(path).map(Self)
     }
 
-    /// The folder's handle, for `flock`, `statfs` and `fsync`.
+    /// The directory's handle, for `flock`, `statfs` and `fsync`.
     pub(super) fn handle(&self) -> &File {
         &self.0
     }
@@ -114,9 +114,9 @@ impl Dir {
     }
 
     /// Moves the named files, in order, into a new subfolder.
-    pub(super) fn move_into_new(&self, folder: &str, names: &[String]) -> io::Result<()> {
-        mkdirat(&self.0, folder, Mode::RWXU)?;
-        let aside = self.subfolder(folder)?;
+    pub(super) fn move_into_new(&self, directory: &str, names: &[String]) -> io::Result<()> {
+        mkdirat(&self.0, directory, Mode::RWXU)?;
+        let aside = self.subfolder(directory)?;
         for name in names {
             renameat(&self.0, name, &aside.0, name)?;
         }

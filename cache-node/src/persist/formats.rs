@@ -1,7 +1,7 @@
 //! Supported file formats and conversion from older ones.
 //!
 //! Any change to the saved data must raise [`FORMAT`] and add a [`Step`] from the previous format. Older
-//! files pass through all later steps. The folders in `tests/stored` verify that each format still opens.
+//! files pass through all later steps. The directories in `tests/stored` verify that each format still opens.
 
 use crate::store::{RestoredShard, Tables};
 

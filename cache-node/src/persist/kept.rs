@@ -1,4 +1,4 @@
-//! The folders `kept-N`, into which the node moves saved files that it cannot read. Only the newest one stays, and
+//! The directories `kept-N`, into which the node moves saved files that it cannot read. Only the newest one stays, and
 //! only while the node's items do not need its space.
 
 use std::io;
@@ -10,7 +10,7 @@ use super::dir::Dir;
 
 const PREFIX: &str = "kept-";
 
-/// The folders `kept-N` of one `--persist` folder.
+/// The directories `kept-N` of one `--persist` directory.
 pub(super) struct Kept<'d> {
     pub(super) dir: &'d Dir,
     pub(super) path: &'d Path,
@@ -19,7 +19,7 @@ pub(super) struct Kept<'d> {
 }
 
 impl Kept<'_> {
-    /// The numbers of the folders, in ascending order.
+    /// The numbers of the directories, in ascending order.
     fn numbers(&self) -> Vec<u32> {
         let names = self.dir.names(&[PREFIX]).unwrap_or_default();
         let mut numbers: Vec<u32> = names
@@ -30,26 +30,26 @@ impl Kept<'_> {
         numbers
     }
 
-    /// Moves the named files, in order, into a new folder.
+    /// Moves the named files, in order, into a new directory.
     pub(super) fn add(&self, names: &[String]) -> io::Result<()> {
         let number = self.numbers().last().map_or(1, |last| last.saturating_add(1));
-        let folder = format!("{PREFIX}{number}");
-        self.dir.move_into_new(&folder, names)?;
+        let directory = format!("{PREFIX}{number}");
+        self.dir.move_into_new(&directory, names)?;
         warn!(
-            path = %self.path.join(folder).display(),
+            path = %self.path.join(directory).display(),
             "moved the old files here; copy them if you need them, because the node deletes them when it needs the space"
         );
         Ok(())
     }
 
-    /// The space that the saved files in the folders take.
+    /// The space that the saved files in the directories take.
     pub(super) fn bytes(&self) -> u64 {
-        let of_folder = |number: &u32| -> io::Result<u64> {
-            let folder = self.dir.subfolder(&format!("{PREFIX}{number}"))?;
-            let names = folder.names(&self.files)?;
-            names.iter().map(|name| folder.allocated_bytes(name)).sum()
+        let of_directory = |number: &u32| -> io::Result<u64> {
+            let directory = self.dir.subfolder(&format!("{PREFIX}{number}"))?;
+            let names = directory.names(&self.files)?;
+            names.iter().map(|name| directory.allocated_bytes(name)).sum()
         };
-        self.numbers().iter().flat_map(of_folder).sum()
+        self.numbers().iter().flat_map(of_directory).sum()
     }
 
     pub(super) fn delete_all_but_the_newest(&self) {
@@ -68,7 +68,7 @@ impl Kept<'_> {
             let emptied = self
                 .dir
                 .subfolder(&name)
-                .and_then(|folder| folder.remove_all(&self.files));
+                .and_then(|directory| directory.remove_all(&self.files));
             let path = self.path.join(&name);
             match emptied.and_then(|()| self.dir.remove_subfolder(&name)) {
                 Ok(()) => warn!(path = %path.display(), why, "deleted old files that could not be restored"),

@@ -1,4 +1,4 @@
-//! Warm restarts (`--persist DIR`). A node that stops cleanly saves its store in a folder, and the next start loads it. A
+//! Warm restarts (`--persist DIR`). A node that stops cleanly saves its store in a directory, and the next start loads it. A
 //! start loads the whole store or nothing.
 //!
 //! ```text
@@ -10,10 +10,10 @@
 //! stopped       written      removed     (the superblock is written last, in one step)
 //! ```
 //!
-//! A node locks its folder. If the folder is on tmpfs, the store uses the files as its memory, and nothing is copied.
+//! A node locks its directory. If the directory is on tmpfs, the store uses the files as its memory, and nothing is copied.
 //!
 //! Files of an earlier format are converted (`formats.rs`). If the node cannot read the files, it moves
-//! them into a folder `kept-N` and starts empty (`kept.rs`).
+//! them into a directory `kept-N` and starts empty (`kept.rs`).
 
 mod dir;
 mod formats;
@@ -61,16 +61,16 @@ const MARGIN_SHARE: u64 = 8;
 /// timestamps prevent the restore.
 const CLOCK_SLACK_SECONDS: u64 = 10;
 
-/// Why the folder of `--persist` cannot be used.
+/// Why the directory of `--persist` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PersistError {
-    /// Another process has locked the `--persist` folder.
+    /// Another process has locked the `--persist` directory.
     #[error("--persist {path}: another node is using it; give each node a directory of its own")]
     InUse {
-        /// The path of the `--persist` folder.
+        /// The path of the `--persist` directory.
         path: PathBuf,
     },
-    /// The `--persist` path is a file, perhaps a memcached memory file, and not a folder.
+    /// The `--persist` path is a file, perhaps a memcached memory file, and not a directory.
     #[error("--persist {path}: this is a file; name a directory")]
     NotAFolder {
         /// The path given to `--persist`.
@@ -81,17 +81,17 @@ pub enum PersistError {
         "--persist {path}: the node runs as user {uid} and has no permission to {what}; as root, run: install -d -m 700 -o {uid} {path}"
     )]
     Denied {
-        /// The path of the `--persist` folder.
+        /// The path of the `--persist` directory.
         path: PathBuf,
         /// The action for which permission was denied.
         what: &'static str,
         /// The numeric id of the user that the node runs as.
         uid: u32,
     },
-    /// A file operation in the `--persist` folder failed.
+    /// A file operation in the `--persist` directory failed.
     #[error("--persist {path}: cannot {what}: {source}")]
     System {
-        /// The path of the `--persist` folder.
+        /// The path of the `--persist` directory.
         path: PathBuf,
         /// The action that failed, such as "create the directory".
         what: &'static str,
@@ -166,7 +166,7 @@ impl Refusal {
     }
 }
 
-/// Whether the items saved in the `--persist` folder are still current and may be restored.
+/// Whether the items saved in the `--persist` directory are still current and may be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Saved {
     /// The wall clock was set back by this much since the store was saved.
@@ -202,37 +202,37 @@ pub(crate) struct Restored {
     pub(crate) saved_at: Option<UnixSeconds>,
 }
 
-/// The `--persist` folder, locked until this is dropped.
+/// The `--persist` directory, locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct PersistDir {
     path: PathBuf,
-    /// The open folder, which holds the lock.
+    /// The open directory, which holds the lock.
     dir: Dir,
-    /// Whether the folder is on tmpfs.
+    /// Whether the directory is on tmpfs.
     in_memory: bool,
     pub(crate) restored: Restored,
 }
 
-/// Whether the folder is on tmpfs (`statfs(2)`).
+/// Whether the directory is on tmpfs (`statfs(2)`).
 #[cfg(target_os = "linux")]
-fn is_in_memory(folder: &File) -> io::Result<bool> {
+fn is_in_memory(directory: &File) -> io::Result<bool> {
     const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-    Ok(rustix::fs::fstatfs(folder)?.f_type == TMPFS_MAGIC)
+    Ok(rustix::fs::fstatfs(directory)?.f_type == TMPFS_MAGIC)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_in_memory(_folder: &File) -> io::Result<bool> {
+fn is_in_memory(_directory: &File) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Checks that the current user could open or create the folder. Changes nothing.
+/// Checks that the current user could open or create the directory. Changes nothing.
 pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
     if path.metadata().is_ok_and(|there| !there.is_dir()) {
         return Err(PersistError::NotAFolder {
             path: path.to_owned(),
         });
     }
-    let mut there = path.ancestors().filter(|folder| folder.exists());
+    let mut there = path.ancestors().filter(|directory| directory.exists());
     let nearest = there.next().unwrap_or(Path::new("."));
     access(nearest, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
         .map_err(|error| PersistError::new(path, "write to the directory", error.into()))
@@ -241,8 +241,8 @@ pub(crate) fn probe(path: &Path) -> Result<(), PersistError> {
 /// The raw bytes of a saved store's superblock, and the time of the save if the bytes can be parsed.
 type Peeked = (Vec<u8>, Option<UnixSeconds>);
 
-/// Reads the superblock and save time of the store saved in a folder, without invalidating that store.
-/// Returns `None` if no node has used the folder.
+/// Reads the superblock and save time of the store saved in a directory, without invalidating that store.
+/// Returns `None` if no node has used the directory.
 pub(crate) fn peek(path: &Path) -> Result<Option<Peeked>, Refusal> {
     Ok(superblock_bytes(&Dir::open(path)?)?.map(|bytes| {
         let saved_at = Superblock::from_bytes(&bytes).ok().map(|found| found.saved_at);
@@ -270,7 +270,7 @@ fn superblock_bytes(dir: &Dir) -> Result<Option<Vec<u8>>, Refusal> {
 }
 
 impl PersistDir {
-    /// Creates the folder if it is missing, and locks it. The process must already have dropped root privileges.
+    /// Creates the directory if it is missing, and locks it. The process must already have dropped root privileges.
     pub(crate) fn lock(path: &Path) -> Result<Self, PersistError> {
         let failed = |what| move |source| PersistError::new(path, what, source);
         if path.metadata().is_ok_and(|there| !there.is_dir()) {
@@ -292,7 +292,7 @@ impl PersistDir {
             });
         }
         let in_memory = is_in_memory(dir.handle()).map_err(failed("read the type of its file system"))?;
-        // Check that the folder is writable first. Restoring invalidates the saved store, and a node that
+        // Check that the directory is writable first. Restoring invalidates the saved store, and a node that
         // cannot save again would lose it.
         dir.create(SUPERBLOCK_NEW)
             .map_err(failed("write to the directory"))?;
@@ -377,7 +377,7 @@ impl PersistDir {
         Ok(store)
     }
 
-    /// Whether the folder is on tmpfs.
+    /// Whether the directory is on tmpfs.
     pub(crate) fn is_in_memory(&self) -> bool {
         self.in_memory
     }
@@ -432,7 +432,7 @@ impl PersistDir {
         }
     }
 
-    /// Reads the superblock of the saved store. Returns `None` if no node has used the folder yet.
+    /// Reads the superblock of the saved store. Returns `None` if no node has used the directory yet.
     fn read_superblock(&self) -> Result<Option<Superblock>, Refusal> {
         let bytes = superblock_bytes(&self.dir)?;
         bytes.map(|bytes| Superblock::from_bytes(&bytes)).transpose()
@@ -458,7 +458,7 @@ impl PersistDir {
         Ok(attempt)
     }
 
-    /// Moves unreadable files into a `kept-N` folder.
+    /// Moves unreadable files into a `kept-N` directory.
     fn set_files_aside(&self) -> io::Result<()> {
         let mut names = self.dir.names(&shard_files::PREFIXES)?;
         if self.dir.has(SUPERBLOCK) {
@@ -521,7 +521,7 @@ impl PersistDir {
         Ok(Some(store))
     }
 
-    /// Empties the store into the folder, for the next start. `now` is the node's clock, and `wall` is the
+    /// Empties the store into the directory, for the next start. `now` is the node's clock, and `wall` is the
     /// system's wall clock.
     pub(crate) fn save(
         &self,

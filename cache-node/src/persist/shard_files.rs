@@ -38,7 +38,7 @@ impl<'d> ShardFiles<'d> {
         }
     }
 
-    /// The file to map as a new shard's memory, if the folder is on tmpfs.
+    /// The file to map as a new shard's memory, if the directory is on tmpfs.
     pub(super) fn memory(&self) -> Option<MappedFile> {
         if !self.in_memory {
             return None;

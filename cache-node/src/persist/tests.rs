@@ -20,10 +20,10 @@ fn later(seconds: u64) -> UnixSeconds {
 }
 
 fn open(path: &Path, config: &StoreConfig, now: UnixSeconds) -> Result<(Store, PersistDir), PersistError> {
-    let mut folder = PersistDir::lock(path)?;
+    let mut directory = PersistDir::lock(path)?;
     Ok((
-        folder.load(Saved::Valid { set_back_seconds: 0 }, config, now)?,
-        folder,
+        directory.load(Saved::Valid { set_back_seconds: 0 }, config, now)?,
+        directory,
     ))
 }
 
@@ -63,16 +63,16 @@ fn held(store: &Store, at: UnixSeconds) -> u32 {
     u32::try_from((0..ITEMS).filter(is_held).count()).unwrap()
 }
 
-/// Returns the folders to test in: one on disk, and one on tmpfs if the system has it.
+/// Returns the directories to test in: one on disk, and one on tmpfs if the system has it.
 fn places() -> Vec<PathBuf> {
     let disk = std::env::current_exe().unwrap().parent().unwrap().to_owned();
     let memory = Path::new("/dev/shm");
-    let is_tmpfs = fs::File::open(memory).is_ok_and(|folder| is_in_memory(&folder).unwrap_or(false));
+    let is_tmpfs = fs::File::open(memory).is_ok_and(|directory| is_in_memory(&directory).unwrap_or(false));
     let memory = is_tmpfs.then(|| memory.to_owned());
     std::iter::once(disk).chain(memory).collect()
 }
 
-/// An unlocked folder with a saved, filled store.
+/// An unlocked directory with a saved, filled store.
 fn saved() -> (TempDir, PathBuf) {
     saved_in(&places()[0])
 }
@@ -80,10 +80,10 @@ fn saved() -> (TempDir, PathBuf) {
 fn saved_in(place: &Path) -> (TempDir, PathBuf) {
     let scratch = TempDir::new_in(place).unwrap();
     let path = scratch.path().join("made/here");
-    let (store, folder) = open(&path, &config(), START).unwrap();
-    assert_eq!(folder.restored.outcome, "first");
+    let (store, directory) = open(&path, &config(), START).unwrap();
+    assert_eq!(directory.restored.outcome, "first");
     fill(&store);
-    folder.save(&store, START, START).unwrap();
+    directory.save(&store, START, START).unwrap();
     (scratch, path)
 }
 
@@ -94,8 +94,8 @@ fn start(path: &Path, at: UnixSeconds) -> (Store, PersistDir) {
 /// Asserts that the node starts empty with this outcome, and that it can then save and restart warm.
 #[track_caller]
 fn starts_empty(path: &Path, config: &StoreConfig, at: UnixSeconds, outcome: &str) {
-    let (store, folder) = open(path, config, at).unwrap();
-    assert_eq!((folder.restored.outcome, held(&store, at)), (outcome, 0));
+    let (store, directory) = open(path, config, at).unwrap();
+    assert_eq!((directory.restored.outcome, held(&store, at)), (outcome, 0));
     assert_eq!(store.counters().items, 0);
     let left = fs::read_dir(path)
         .unwrap()
@@ -104,7 +104,7 @@ fn starts_empty(path: &Path, config: &StoreConfig, at: UnixSeconds, outcome: &st
         .filter(fs::Metadata::is_file)
         .map(|left| left.blocks() * 512)
         .sum();
-    let used_bytes = if folder.in_memory {
+    let used_bytes = if directory.in_memory {
         store.counters().used_bytes
     } else {
         0
@@ -114,26 +114,26 @@ fn starts_empty(path: &Path, config: &StoreConfig, at: UnixSeconds, outcome: &st
         "what cannot be used takes no room: {left_bytes} bytes"
     );
     fill(&store);
-    folder.save(&store, at, at).unwrap();
-    drop((store, folder));
-    let (store, folder) = open(path, config, at).unwrap();
-    assert_eq!((folder.restored.outcome, held(&store, at)), ("warm", ITEMS));
+    directory.save(&store, at, at).unwrap();
+    drop((store, directory));
+    let (store, directory) = open(path, config, at).unwrap();
+    assert_eq!((directory.restored.outcome, held(&store, at)), ("warm", ITEMS));
 }
 
 #[test]
 fn all_items_are_restored_but_only_once() {
     for place in places() {
         let (_scratch, path) = saved_in(&place);
-        let (store, folder) = start(&path, later(5));
+        let (store, directory) = start(&path, later(5));
         assert_eq!(
-            (folder.restored.outcome, folder.restored.items),
+            (directory.restored.outcome, directory.restored.items),
             ("warm", u64::from(ITEMS))
         );
-        assert!(folder.restored.bytes > 2_000_000);
+        assert!(directory.restored.bytes > 2_000_000);
         assert_eq!(held(&store, later(5)), ITEMS);
         // Simulate a crash. The restored items must not be restored a second time, because they may be stale
         // by then.
-        drop((store, folder));
+        drop((store, directory));
         starts_empty(&path, &config(), later(10), "unclean");
     }
 }
@@ -151,9 +151,9 @@ fn a_store_on_tmpfs_is_served_in_place_and_survives_many_restarts() {
     let before = inodes();
     for round in 0..5 {
         let at = later(round);
-        let (store, folder) = start(&path, at);
+        let (store, directory) = start(&path, at);
         assert_eq!(
-            (folder.restored.outcome, held(&store, at)),
+            (directory.restored.outcome, held(&store, at)),
             ("warm", ITEMS),
             "{round}"
         );
@@ -172,13 +172,13 @@ fn a_store_on_tmpfs_is_served_in_place_and_survives_many_restarts() {
         }
         let items = store.counters().items;
         assert_eq!(items, u64::from(ITEMS) + 20 * (round + 1));
-        folder.save(&store, at, at).unwrap();
+        directory.save(&store, at, at).unwrap();
         assert_eq!(inodes(), before, "the same files, not copies");
     }
 }
 
 #[test]
-fn links_in_the_folder_are_neither_read_nor_written_through() {
+fn links_in_the_directory_are_neither_read_nor_written_through() {
     for place in places() {
         let (scratch, path) = saved_in(&place);
         let somebodys = scratch.path().join("somebody's");
@@ -190,11 +190,11 @@ fn links_in_the_folder_are_neither_read_nor_written_through() {
             }
         };
         leave_links(&["superblock", "superblock.new", "serving", "tables-1", "shard-2"]);
-        let (store, folder) = start(&path, START);
-        assert_eq!(folder.restored.outcome, "damaged");
+        let (store, directory) = start(&path, START);
+        assert_eq!(directory.restored.outcome, "damaged");
         leave_links(&["superblock", "superblock.new", "serving", "tables-1", "shard-9"]);
-        folder.save(&store, START, START).unwrap();
-        drop((store, folder));
+        directory.save(&store, START, START).unwrap();
+        drop((store, directory));
         assert_eq!(fs::read(&somebodys).unwrap(), b"text");
         fs::hard_link(&somebodys, path.join("superblock.new")).unwrap();
         assert_eq!(start(&path, START).1.restored.outcome, "warm");
@@ -203,7 +203,7 @@ fn links_in_the_folder_are_neither_read_nor_written_through() {
 }
 
 #[test]
-fn a_folder_moved_between_disk_and_tmpfs_is_restored() {
+fn a_directory_moved_between_disk_and_tmpfs_is_restored() {
     let places = places();
     for (from, to) in places
         .iter()
@@ -216,15 +216,15 @@ fn a_folder_moved_between_disk_and_tmpfs_is_restored() {
             let entry = entry.unwrap();
             fs::copy(entry.path(), scratch.path().join(entry.file_name())).unwrap();
         }
-        let (store, folder) = start(scratch.path(), START);
-        assert_eq!((folder.restored.outcome, held(&store, START)), ("warm", ITEMS));
+        let (store, directory) = start(scratch.path(), START);
+        assert_eq!((directory.restored.outcome, held(&store, START)), ("warm", ITEMS));
     }
 }
 
 #[test]
-fn an_unwritable_folder_is_an_error_and_keeps_the_saved_items() {
+fn an_unwritable_directory_is_an_error_and_keeps_the_saved_items() {
     let (_scratch, path) = saved();
-    // Permissions do not stop root, so make the write fail by putting a folder at the file's path.
+    // Permissions do not stop root, so make the write fail by putting a directory at the file's path.
     fs::create_dir(path.join("superblock.new")).unwrap();
     assert!(matches!(
         open(&path, &config(), START),
@@ -251,7 +251,7 @@ fn an_interrupted_save_is_not_restored() {
     starts_empty(&path, &config(), START, "unclean");
 }
 
-/// Returns the total size in bytes of the saved store's files in a folder.
+/// Returns the total size in bytes of the saved store's files in a directory.
 fn sizes(path: &Path) -> u64 {
     let entries = fs::read_dir(path).unwrap().map(|entry| entry.unwrap());
     let files = entries.filter(|entry| entry.file_name() != "serving");
@@ -298,9 +298,9 @@ fn nothing_is_restored_if_any_file_is_damaged_truncated_or_missing() {
                     _remove => fs::remove_file(name).unwrap(),
                 }
                 let left: u64 = sizes(&path);
-                let (store, folder) = start(&path, START);
+                let (store, directory) = start(&path, START);
                 assert_eq!(
-                    (folder.restored.outcome, store.counters().items),
+                    (directory.restored.outcome, store.counters().items),
                     ("damaged", 0),
                     "{damage} of {}",
                     name.display()
@@ -347,14 +347,14 @@ fn another_configuration_format_or_clock_starts_empty_and_says_which() {
 }
 
 #[test]
-fn a_folder_serves_one_node_at_a_time() {
+fn a_directory_serves_one_node_at_a_time() {
     let (_scratch, path) = saved();
-    let (_store, folder) = start(&path, START);
+    let (_store, directory) = start(&path, START);
     assert!(matches!(
         open(&path, &config(), START),
         Err(PersistError::InUse { .. })
     ));
-    drop(folder);
+    drop(directory);
     assert!(open(&path, &config(), START).is_ok());
 }
 
@@ -373,10 +373,10 @@ fn a_path_that_is_a_file_is_an_error_and_the_file_stays() {
 #[test]
 fn a_failed_save_leaves_nothing_to_restore() {
     let (_scratch, path) = saved();
-    let (store, folder) = start(&path, START);
-    // Put a folder at the path of one shard's file, so that the save fails after other shards were written.
+    let (store, directory) = start(&path, START);
+    // Put a directory at the path of one shard's file, so that the save fails after other shards were written.
     fs::create_dir(path.join("tables-3")).unwrap();
-    let failed = folder.save(&store, START, START);
+    let failed = directory.save(&store, START, START);
     assert!(
         failed
             .unwrap_err()
@@ -384,14 +384,14 @@ fn a_failed_save_leaves_nothing_to_restore() {
             .contains("the next start will be empty")
     );
     fs::remove_dir(path.join("tables-3")).unwrap();
-    drop((store, folder));
+    drop((store, directory));
     starts_empty(&path, &config(), START, "unclean");
 }
 
 #[test]
 fn restored_ttls_survive_a_jump_of_the_wall_clock() {
     let scratch = TempDir::new().unwrap();
-    let (store, folder) = open(scratch.path(), &config(), START).unwrap();
+    let (store, directory) = open(scratch.path(), &config(), START).unwrap();
     let expires = Some(store.seconds(later(100)));
     let stored = store.update(
         store.lookup(b"k"),
@@ -408,9 +408,9 @@ fn restored_ttls_survive_a_jump_of_the_wall_clock() {
     );
     stored.unwrap();
     // The wall clock was set forward by an hour while the node ran; 10 of the 100 seconds have passed.
-    folder.save(&store, later(10), later(3610)).unwrap();
-    drop((store, folder));
-    let (store, _folder) = start(scratch.path(), later(3612));
+    directory.save(&store, later(10), later(3610)).unwrap();
+    drop((store, directory));
+    let (store, _directory) = start(scratch.path(), later(3612));
     let is_there = |at| {
         store.get(store.lookup(b"k"), store.seconds(at), Read::Peek, |item| {
             item.is_some()
@@ -423,9 +423,9 @@ fn restored_ttls_survive_a_jump_of_the_wall_clock() {
 fn a_restore_is_retried_after_two_killed_starts_but_not_after_three() {
     let (_scratch, path) = saved();
     fs::write(path.join("opening"), "..").unwrap();
-    let (store, folder) = start(&path, START);
-    assert_eq!((folder.restored.outcome, held(&store, START)), ("warm", ITEMS));
-    drop((store, folder));
+    let (store, directory) = start(&path, START);
+    assert_eq!((directory.restored.outcome, held(&store, START)), ("warm", ITEMS));
+    drop((store, directory));
     let (_scratch, path) = saved();
     fs::write(path.join("opening"), "...").unwrap();
     let all = sizes(&path) - 3;
@@ -441,8 +441,8 @@ fn files_that_a_kubelet_opened_to_the_group_of_the_node_are_restored() {
             for entry in fs::read_dir(&path).unwrap() {
                 fs::set_permissions(entry.unwrap().path(), fs::Permissions::from_mode(mode)).unwrap();
             }
-            let (_store, folder) = start(&path, START);
-            assert_eq!(folder.restored.outcome, outcome, "{mode:o}");
+            let (_store, directory) = start(&path, START);
+            assert_eq!(directory.restored.outcome, outcome, "{mode:o}");
             // On a tmpfs, the files are now the node's memory.
             if let Ok(shard) = fs::metadata(path.join("shard-0")) {
                 assert_eq!(shard.permissions().mode() & 0o777, 0o600);
@@ -454,13 +454,13 @@ fn files_that_a_kubelet_opened_to_the_group_of_the_node_are_restored() {
 #[test]
 fn only_the_newest_unreadable_files_are_kept() {
     let (_scratch, path) = saved();
-    for (folder, file) in [
+    for (directory, file) in [
         ("kept-2", "shard-0"),
         ("kept-10", "shard-0"),
         ("kept-10", "notes"),
     ] {
-        fs::create_dir_all(path.join(folder)).unwrap();
-        fs::write(path.join(folder).join(file), "x").unwrap();
+        fs::create_dir_all(path.join(directory)).unwrap();
+        fs::write(path.join(directory).join(file), "x").unwrap();
     }
     fs::write(path.join("superblock"), "damaged").unwrap();
     drop(start(&path, START));
@@ -474,15 +474,15 @@ fn a_start_that_ends_while_it_reads_leaves_all_items_to_the_next_on_a_disk_and_o
     for place in places() {
         let (_scratch, path) = saved_in(&place);
         for _killed in 0..2 {
-            let mut folder = PersistDir::lock(&path).unwrap();
-            let superblock = folder.read_superblock().unwrap().unwrap();
-            let attempt = folder.begin_opening().unwrap();
-            let restored = folder.restore(&superblock, attempt, &config(), START);
+            let mut directory = PersistDir::lock(&path).unwrap();
+            let superblock = directory.read_superblock().unwrap().unwrap();
+            let attempt = directory.begin_opening().unwrap();
+            let restored = directory.restore(&superblock, attempt, &config(), START);
             assert!(restored.unwrap().is_some());
         }
-        let (store, folder) = start(&path, START);
+        let (store, directory) = start(&path, START);
         assert_eq!(
-            (folder.restored.outcome, held(&store, START)),
+            (directory.restored.outcome, held(&store, START)),
             ("warm", ITEMS),
             "{}",
             path.display()
@@ -520,8 +520,8 @@ fn no_restart_discards_items_for_the_age_of_their_store() {
     for place in places() {
         let (_scratch, path) = saved_in(&place);
         for at in [5, 10, 20].map(|years| later(years * YEAR)) {
-            let (store, folder) = start(&path, at);
-            assert_eq!((folder.restored.outcome, held(&store, at)), ("warm", ITEMS));
+            let (store, directory) = start(&path, at);
+            assert_eq!((directory.restored.outcome, held(&store, at)), ("warm", ITEMS));
             let (key, now) = (store.lookup(b"lock"), store.seconds(at));
             let lock = NewItem {
                 expires: Some(Seconds(now.0 + 5)),
@@ -531,12 +531,12 @@ fn no_restart_discards_items_for_the_age_of_their_store() {
                 (Change::Put(lock), old.is_none())
             });
             assert!(taken.unwrap().result, "the last lock has ended");
-            folder.save(&store, at, at).unwrap();
-            drop((store, folder));
-            let (store, folder) = start(&path, at);
+            directory.save(&store, at, at).unwrap();
+            drop((store, directory));
+            let (store, directory) = start(&path, at);
             let expires = store.get(store.lookup(b"lock"), now, Read::Peek, |item| item?.expires);
             assert_eq!(expires, Some(Seconds(now.0 + 5)));
-            folder.save(&store, at, at).unwrap();
+            directory.save(&store, at, at).unwrap();
         }
     }
 }
@@ -559,19 +559,19 @@ fn stored(number: u32) -> (Vec<u8>, u32, Option<u64>) {
 
 #[test]
 fn what_every_earlier_format_stored_opens_whole() {
-    let folders = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored");
+    let directories = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored");
     for name in [
         "memory-image-2",
         "memory-image-3",
         "memory-image-4",
         "memory-image-5",
     ] {
-        let superblock = fs::read(folders.join(name).join("superblock")).unwrap();
+        let superblock = fs::read(directories.join(name).join("superblock")).unwrap();
         let saved_at = u64::from_le_bytes(*superblock[SAVED_AT..].first_chunk().unwrap());
         let saved_at = UnixSeconds(saved_at);
         for place in places() {
             let scratch = TempDir::new_in(&place).unwrap();
-            for entry in fs::read_dir(folders.join(name)).unwrap() {
+            for entry in fs::read_dir(directories.join(name)).unwrap() {
                 let entry = entry.unwrap();
                 let copy = scratch.path().join(entry.file_name());
                 fs::copy(entry.path(), &copy).unwrap();
@@ -586,9 +586,9 @@ fn what_every_earlier_format_stored_opens_whole() {
                 item_size_max_bytes: config.memory_limit_bytes / 2,
                 ..config
             };
-            let (store, folder) = open(scratch.path(), &config, saved_at).unwrap();
+            let (store, directory) = open(scratch.path(), &config, saved_at).unwrap();
             assert_eq!(
-                (folder.restored.outcome, folder.restored.items),
+                (directory.restored.outcome, directory.restored.items),
                 ("warm", 200),
                 "{name}"
             );
@@ -610,11 +610,11 @@ fn what_every_earlier_format_stored_opens_whole() {
                     assert!(is_right, "{name}: {key} lives for {left:?} of {ttl:?}");
                 });
             }
-            folder.save(&store, saved_at, saved_at).unwrap();
-            drop((store, folder));
-            let (store, folder) = open(scratch.path(), &config, saved_at).unwrap();
+            directory.save(&store, saved_at, saved_at).unwrap();
+            drop((store, directory));
+            let (store, directory) = open(scratch.path(), &config, saved_at).unwrap();
             assert_eq!(
-                (folder.restored.outcome, folder.restored.items),
+                (directory.restored.outcome, directory.restored.items),
                 ("warm", 200),
                 "{name} again"
             );
@@ -623,7 +623,7 @@ fn what_every_earlier_format_stored_opens_whole() {
     }
 }
 
-/// Writes twice the memory of a stored folder's store, while its large values are read.
+/// Writes twice the memory of a stored directory's store, while its large values are read.
 fn assert_large_values_outlive_their_segments(store: &Store, now: Seconds) {
     for number in 0..2000 {
         for large in [0, 50, 100, 150] {

@@ -84,10 +84,10 @@ fn write(node: &Node, mut lines: Lines<'_>) {
             .line("hearth_forget_done", node.forgetting.done())
             .line("hearth_forgotten_items", node.forgetting.removed_items());
     }
-    if let Some(folder) = &node.folder {
+    if let Some(directory) = &node.directory {
         lines
-            .line("hearth_restore", folder.restored.outcome)
-            .line("hearth_restored_items", folder.restored.items);
+            .line("hearth_restore", directory.restored.outcome)
+            .line("hearth_restored_items", directory.restored.items);
     }
 }
 

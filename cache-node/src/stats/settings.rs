@@ -41,8 +41,8 @@ fn flags(node: &Node, lines: &mut Lines<'_>) {
     lines
         .line("verbosity", node.verbosity.load(Ordering::Relaxed))
         .line("oldest", 0);
-    if let Some(folder) = &config.persist {
-        lines.line("memory_file", folder.display());
+    if let Some(directory) = &config.persist {
+        lines.line("memory_file", directory.display());
     }
     lines.line("evictions", if config.evict { "on" } else { "off" });
     match &config.unix {

@@ -102,8 +102,8 @@ fn every_option_of_memcached_is_carried_out_ignored_or_refused_with_a_reason() {
         "--unix-mask=700",
         "--conn-limit=5",
     ];
-    let folder = tempfile::tempdir().unwrap();
-    let flash = format!("ext_path={}:1G", folder.path().join("items").display());
+    let directory = tempfile::tempdir().unwrap();
+    let flash = format!("ext_path={}:1G", directory.path().join("items").display());
     let options = [
         "maxconns_fast",
         "hashpower=20",

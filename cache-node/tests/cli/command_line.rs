@@ -151,8 +151,8 @@ fn memcacheds_usual_command_line_is_accepted() {
 
 #[test]
 fn a_file_is_read_flags_win_and_its_mistakes_carry_a_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.toml");
     let file = path.to_str().unwrap();
     std::fs::write(
         &path,

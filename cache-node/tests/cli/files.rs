@@ -22,8 +22,8 @@ fn check(path: &Path, text: &[u8]) -> (Option<i32>, String) {
 
 #[test]
 fn a_file_is_taken_in_every_form_that_people_use() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.conf");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.conf");
     let utf16: Vec<u8> = "\u{FEFF}conn-limit = 7\r\n"
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
@@ -66,8 +66,8 @@ fn arguments_copied_from_manifests_and_web_pages_are_accepted() {
 
 #[test]
 fn a_mistake_in_a_file_is_reported_with_its_line_and_without_the_names_of_types() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.conf");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.conf");
     let large = [b"# ".as_slice(), &vec![b'x'; 2 << 20]].concat();
     let many = b"-v\n".repeat(5000);
     for (text, words) in [
@@ -103,8 +103,8 @@ fn a_mistake_in_a_file_is_reported_with_its_line_and_without_the_names_of_types(
 
 #[test]
 fn a_volume_with_the_memory_file_of_memcached_is_used() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("memory_file");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("memory_file");
     fs::write(&file, vec![0; 1 << 20]).unwrap();
     let option = format!("--memory-file={}", file.display());
     let output = run(&["-l", "127.0.0.1", "-p", "0", &option, "--check-config"]);
@@ -114,8 +114,8 @@ fn a_volume_with_the_memory_file_of_memcached_is_used() {
 
 #[test]
 fn a_check_opens_what_a_start_opens() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     fs::write(at("users"), "nonsense\n").unwrap();
     fs::write(at("good"), "a:b\n").unwrap();
     fs::write(at("file"), "").unwrap();
@@ -140,5 +140,5 @@ fn a_check_opens_what_a_start_opens() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), expected, "{args:?}: {error}");
     }
-    assert!(!folder.path().join("new").exists(), "a check makes nothing");
+    assert!(!directory.path().join("new").exists(), "a check makes nothing");
 }

@@ -54,8 +54,8 @@ fn a_port_in_use_gives_a_clear_error() {
 
 #[test]
 fn a_unix_socket_serves_alone_and_replaces_only_a_dead_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.sock");
     let socket = path.to_str().unwrap();
     let running = Running::start(&["-s", socket, "-a", "0600"]);
     assert_eq!(running.ready, format!("ready unix={socket}"));
@@ -169,8 +169,8 @@ fn clients_are_spread_over_all_threads() {
 
 #[test]
 fn a_pid_file_lives_as_long_as_the_process() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.pid");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.pid");
     let running = Running::start(&[&LOOPBACK[..], &["-P", path.to_str().unwrap()]].concat());
     let pid = std::fs::read_to_string(&path).unwrap();
     assert_eq!(pid.trim(), running.child.id().to_string());
@@ -181,8 +181,8 @@ fn a_pid_file_lives_as_long_as_the_process() {
 
 #[test]
 fn a_port_named_beside_a_unix_socket_opens_no_tcp() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.sock");
     let socket = path.to_str().unwrap();
     for tcp in ["0", "11211"] {
         let running = Running::start(&["-s", socket, "-p", tcp]);
@@ -192,8 +192,8 @@ fn a_port_named_beside_a_unix_socket_opens_no_tcp() {
 
 #[test]
 fn a_daemon_serves_after_the_command_has_returned() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.pid");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.pid");
     let pid_file = path.to_str().unwrap();
     let output = run(&[&LOOPBACK[..], &["-d", "-P", pid_file]].concat());
     assert_eq!(output.status.code(), Some(0));

@@ -9,8 +9,8 @@ use crate::support::{LOOPBACK, Running, ask};
 
 #[test]
 fn a_client_has_to_log_in_first_and_is_then_served_as_ever() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("users");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("users");
     std::fs::write(&path, "foo:bar\nbaaaz:quux").unwrap();
     let node = Running::start(&[&LOOPBACK[..], &["-Y", path.to_str().unwrap()]].concat());
     let mut client = node.connect();
@@ -44,8 +44,8 @@ fn a_client_has_to_log_in_first_and_is_then_served_as_ever() {
 
 #[test]
 fn users_are_read_again_on_sighup_and_a_broken_file_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("users");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("users");
     std::fs::write(&path, "a:1\n").unwrap();
     let node = Running::start(&[&LOOPBACK[..], &["-Y", path.to_str().unwrap()]].concat());
     let login = |token: &[u8; 3]| {

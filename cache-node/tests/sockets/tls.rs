@@ -79,8 +79,8 @@ fn the_binary_protocol_is_spoken_on_every_kind_of_socket() {
     let answer = [&b"\x81\x0a"[..], &[0; 22]].concat();
     let node = start("", &[]);
     ask(&mut connect(&node, &anonymous()), &noop, &answer);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("socket");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("socket");
     let _node = start("", &["-s", path.to_str().unwrap()]);
     ask(&mut UnixStream::connect(&path).unwrap(), &noop, &answer);
 }
@@ -203,8 +203,8 @@ fn clients_must_show_a_certificate_of_the_root_when_that_is_required() {
 
 #[test]
 fn certificates_are_read_again_on_request_and_a_broken_file_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let (chain, key) = (folder.path().join("chain"), folder.path().join("key"));
+    let directory = tempfile::tempdir().unwrap();
+    let (chain, key) = (directory.path().join("chain"), directory.path().join("key"));
     let put = |name: &str| {
         std::fs::copy(cert(&format!("{name}.pem")), &chain).unwrap();
         std::fs::copy(cert(&format!("{name}.key")), &key).unwrap();

@@ -191,8 +191,8 @@ fn a_dump_of_many_keys_is_whole_and_others_are_served_meanwhile() {
 
 #[test]
 fn verbosity_changes_what_is_logged_and_json_is_one_object_per_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
     let mut child = crate::support::node(&[&LOOPBACK[..], &["--log-format", "json"]].concat())
         .stdout(std::process::Stdio::piped())
         .stderr(std::fs::File::create(&path).unwrap())

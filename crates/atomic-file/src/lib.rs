@@ -22,14 +22,14 @@ pub enum Survives {
     /// The write survives a process crash, and does not wait for the disk. After a power loss, the file may be
     /// old or empty.
     ProcessCrash,
-    /// The write survives a power loss. The call returns when the file and its folder entry are on the disk.
+    /// The write survives a power loss. The call returns when the file and its directory entry are on the disk.
     PowerFailure,
 }
 
 /// Writes `contents` to `PATH.new` and renames that to `path`. Only the owner may read the file.
 ///
 /// # Errors
-/// The folder does not exist, or the file cannot be written.
+/// The directory does not exist, or the file cannot be written.
 pub fn replace(path: &Path, contents: &[u8], survives: Survives) -> io::Result<()> {
     let new = path.with_added_extension("new");
     // Remove any temporary file left by an earlier attempt. It may be a symbolic link, which must not be
@@ -49,8 +49,10 @@ pub fn replace(path: &Path, contents: &[u8], survives: Survives) -> io::Result<(
     }
     file.sync_all()?;
     fs::rename(new, path)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 #[cfg(test)]
@@ -62,10 +64,10 @@ mod tests {
     #[test]
     fn a_leftover_link_is_not_followed() {
         for survives in [Survives::ProcessCrash, Survives::PowerFailure] {
-            let folder = tempfile::tempdir().unwrap();
-            let [path, other] = ["state.json", "other"].map(|name| folder.path().join(name));
+            let directory = tempfile::tempdir().unwrap();
+            let [path, other] = ["state.json", "other"].map(|name| directory.path().join(name));
             fs::write(&other, "untouched").unwrap();
-            std::os::unix::fs::symlink(&other, folder.path().join("state.json.new")).unwrap();
+            std::os::unix::fs::symlink(&other, directory.path().join("state.json.new")).unwrap();
             replace(&path, b"new", survives).unwrap();
             assert_eq!(fs::read(&path).unwrap(), b"new");
             assert_eq!(fs::read(&other).unwrap(), b"untouched");
@@ -74,10 +76,10 @@ mod tests {
 
     #[test]
     fn a_failed_write_leaves_the_old_contents() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state");
         fs::write(&path, "old").unwrap();
-        fs::create_dir(folder.path().join("state.new")).unwrap();
+        fs::create_dir(directory.path().join("state.new")).unwrap();
         assert!(replace(&path, b"new", Survives::PowerFailure).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"old");
     }

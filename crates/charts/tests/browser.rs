@@ -47,8 +47,8 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         body: include_str!("../examples/page.html"),
         script: &script,
     };
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("page.html");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("page.html");
     let servers = ["cache1", "cache2", "<b>cache3</b>", "cache4"];
     std::fs::write(&file, page.html(&serde_json::json!({"servers": servers}))).unwrap();
     let Some(rendered) = browser::render(&file, &[]) else {

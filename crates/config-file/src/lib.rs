@@ -185,12 +185,12 @@ pub struct BuildContext {
     pub runtime_vars: Option<PathBuf>,
 }
 
-/// Parses and expands a configuration that is given as text. Its imports are relative to the current folder.
+/// Parses and expands a configuration that is given as text. Its imports are relative to the current directory.
 pub fn read(text: &str, outside: &BuildContext) -> Result<Value, ConfigError> {
     expand(Path::new("."), text, outside, &mut Reader::default())
 }
 
-/// Parses and expands the configuration `text`. Its imports are relative to the folder of `path`.
+/// Parses and expands the configuration `text`. Its imports are relative to the directory of `path`.
 fn expand(
     path: &Path,
     text: &str,
@@ -199,8 +199,9 @@ fn expand(
 ) -> Result<Value, ConfigError> {
     let params = &outside.params;
     let parsed = parse(text)?;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let mut open = |written: &str| reader.open(&folder.join(written.strip_prefix(FILE).unwrap_or(written)));
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let mut open =
+        |written: &str| reader.open(&directory.join(written.strip_prefix(FILE).unwrap_or(written)));
     let mut value = jsonm::expand(parsed, params, &mut open)?;
     if let Some(pools) = value.get_mut("pools").and_then(Value::as_object_mut) {
         for (name, pool) in pools {
@@ -301,17 +302,18 @@ mod tests {
 
     #[test]
     fn pools_and_imports_come_from_files_of_their_own_and_are_watched() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+        let directory = tempfile::tempdir().expect("a folder");
+        let write =
+            |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("written");
         write("pool.json", "{\"servers\": [\"%host%:1\",]} // a pool");
         write("route.json", "\"PoolRoute|A\"");
         let text = r#"{"pools": {"A": "file:pool.json"}, "route": "@import(route.json)"}"#;
-        let path = folder.path().join("config.json");
+        let path = directory.path().join("config.json");
         std::fs::write(&path, text).expect("written");
         write("vars.json", "{}");
         let outside = BuildContext {
             params: params("h7", 1, None, &[("host".to_owned(), "10.0.0.1".to_owned())]),
-            runtime_vars: Some(folder.path().join("vars.json")),
+            runtime_vars: Some(directory.path().join("vars.json")),
         };
         let mut watcher = Watcher::new(path, Vec::new());
         let source = watcher.load(&outside).expect("a good configuration");
@@ -328,7 +330,7 @@ mod tests {
             assert!(matches!(watcher.load_if_changed(&outside), Some(Ok(_))), "{name}");
             assert!(watcher.load_if_changed(&outside).is_none(), "{name}");
         }
-        std::fs::remove_file(folder.path().join("pool.json")).expect("removed");
+        std::fs::remove_file(directory.path().join("pool.json")).expect("removed");
         let error = watcher.load(&outside).expect_err("a file is gone");
         assert!(
             error.to_string().contains("pools.A: file:pool.json: cannot read"),
@@ -338,8 +340,8 @@ mod tests {
 
     #[test]
     fn an_error_in_any_file_is_reported_once_and_its_repair_is_noticed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let [main, pool] = ["config.json", "pool.json"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().expect("a folder");
+        let [main, pool] = ["config.json", "pool.json"].map(|name| directory.path().join(name));
         let mut watcher = Watcher::new(main.clone(), Vec::new());
         let mut expect = |outcome: Result<(), bool>| {
             let outside = BuildContext::default();

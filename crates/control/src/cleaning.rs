@@ -88,7 +88,7 @@ pub(crate) fn await_outcome<'r>(round: &mut Round<'r>, cleaning: Cleaning) -> Op
 /// Returns the pool's record with a much newer epoch, if a server has refused the present one as too old.
 ///
 /// Then either this router has not seen the latest record, and its write will fail. Or the store or a lone router's
-/// folder has returned from a backup, and no server would take orders any more.
+/// directory has returned from a backup, and no server would take orders any more.
 pub(crate) fn after_rollback(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> Option<PoolRecord> {
     let mut refused = round
         .seen

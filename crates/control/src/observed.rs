@@ -22,7 +22,7 @@ pub struct Settings {
     pub mode: Mode,
     /// The unique id of this router process. It begins with the value of the field `router`.
     pub id: String,
-    /// The router's id, which stays the same across restarts with one state folder. Any other process whose id
+    /// The router's id, which stays the same across restarts with one state directory. Any other process whose id
     /// begins with it has ended.
     pub router: String,
     /// The name that operators see.

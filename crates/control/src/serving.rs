@@ -61,7 +61,7 @@ pub enum Event {
     StoreFailed,
     /// The coordinator does not list this router, so the others may have changed the servers without it.
     Unlisted,
-    /// The router knows its cluster's lists of servers, from the coordinator or from its state folder.
+    /// The router knows its cluster's lists of servers, from the coordinator or from its state directory.
     GotRecords,
     LostRecords,
     /// The router reaches neither a server nor its coordinator.

@@ -145,20 +145,20 @@ async fn check(store: &impl Store, other: &impl Store) {
 async fn a_routers_own_store_passes_and_outlives_it() {
     let own = Own::open(None);
     check(&own, &own).await;
-    let folder = tempfile::tempdir().unwrap();
-    let own = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())));
+    let directory = tempfile::tempdir().unwrap();
+    let own = Own::open(Some((&host::disk::Disk::start().unwrap(), directory.path())));
     check(&own, &own).await;
     drop(own);
-    let before = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())))
+    let before = Own::open(Some((&host::disk::Disk::start().unwrap(), directory.path())))
         .read("/suite/")
         .await
         .unwrap();
     assert_eq!(values(&before), [("/suite/b", "4")]);
 
-    let file = folder.path().join("coordination.store");
+    let file = directory.path().join("coordination.store");
     let text = std::fs::read_to_string(&file).unwrap().replace("\"4\"", "\"5\"");
     std::fs::write(&file, text).unwrap();
-    let anew = Own::open(Some((&host::disk::Disk::start().unwrap(), folder.path())))
+    let anew = Own::open(Some((&host::disk::Disk::start().unwrap(), directory.path())))
         .read("/suite/")
         .await
         .unwrap();
@@ -168,8 +168,8 @@ async fn a_routers_own_store_passes_and_outlives_it() {
 
 #[tokio::test]
 async fn the_own_store_reads_and_renews_while_a_change_waits_for_the_disk() {
-    let (folder, disk) = (tempfile::tempdir().unwrap(), host::disk::Disk::start().unwrap());
-    let own = Own::open(Some((&disk, folder.path())));
+    let (directory, disk) = (tempfile::tempdir().unwrap(), host::disk::Disk::start().unwrap());
+    let own = Own::open(Some((&disk, directory.path())));
     let session = own.open_session(TIMEOUT).await.unwrap();
     let (release, held) = std::sync::mpsc::channel::<()>();
     let swap = Swap {
@@ -342,10 +342,10 @@ struct EtcdProcess {
 }
 
 impl EtcdProcess {
-    fn start(folder: &Path, client: SocketAddr, peer: SocketAddr) -> std::io::Result<Self> {
+    fn start(directory: &Path, client: SocketAddr, peer: SocketAddr) -> std::io::Result<Self> {
         let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
         let process = Command::new("etcd")
-            .args(["--data-dir", &folder.display().to_string()])
+            .args(["--data-dir", &directory.display().to_string()])
             .args([
                 "--listen-client-urls",
                 &client_url,
@@ -414,9 +414,9 @@ fn free_address() -> SocketAddr {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (client, peer) = (free_address(), free_address());
-    let mut process = match EtcdProcess::start(folder.path(), client, peer) {
+    let mut process = match EtcdProcess::start(directory.path(), client, peer) {
         Ok(process) => process,
         Err(error) => return println!("skipped: etcd as a coordination store: {error}"),
     };
@@ -445,7 +445,7 @@ async fn etcd_passes_and_is_the_same_after_it_was_killed_or_stood_still() {
         etcd.read("/suite/").await,
         Err(StoreError::Unreachable(_))
     ));
-    process = EtcdProcess::start(folder.path(), client, peer).unwrap();
+    process = EtcdProcess::start(directory.path(), client, peer).unwrap();
     process.is_ready().await;
     assert_eq!(values(&etcd.read("/suite/").await.unwrap()), [("/suite/b", "4")]);
     etcd.renew(session).await.expect("sessions outlive it");
@@ -461,9 +461,9 @@ async fn write_unsure(store: &impl Store) -> Swap {
 
 #[tokio::test]
 async fn the_line_and_the_routers_that_members_stored_are_understood() {
-    let folder =
+    let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-5");
-    let store = Own::open(Some((&host::disk::Disk::start().unwrap(), &folder)));
+    let store = Own::open(Some((&host::disk::Disk::start().unwrap(), &directory)));
     let prefix = "/hearth/default/";
     let found = store.read(prefix).await.unwrap();
     assert_eq!(super::term::line_of(prefix, &found).unwrap().number, 1);
@@ -476,11 +476,11 @@ async fn the_line_and_the_routers_that_members_stored_are_understood() {
 /// The stored records for this compatibility test are described in `tests/stored/router/README.md`.
 #[tokio::test]
 async fn the_records_that_an_earlier_release_stored_are_understood() {
-    let folder =
+    let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-1");
     let (prefix, store) = (
         "/hearth/default/",
-        Own::open(Some((&host::disk::Disk::start().unwrap(), &folder))),
+        Own::open(Some((&host::disk::Disk::start().unwrap(), &directory))),
     );
     let view = View::read(prefix, &store.read(prefix).await.unwrap()).unwrap();
     let servers: Vec<&str> = view.rings["shards"]

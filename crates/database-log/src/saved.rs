@@ -1,4 +1,4 @@
-//! Small files in the state folder that record where to resume the database log after a restart.
+//! Small files in the state directory that record where to resume the database log after a restart.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,34 +15,34 @@ use tracing::error;
 /// the saved position.
 const SAVE_TICK: Duration = Duration::from_secs(1);
 
-/// The router's state folder, and the thread that writes its files.
+/// The router's state directory, and the thread that writes its files.
 #[derive(Debug, Clone)]
 pub struct Folder {
     pub path: PathBuf,
     pub disk: Disk,
 }
 
-pub(crate) fn read<T: DeserializeOwned>(folder: &Folder, file: &str) -> Option<T> {
-    serde_json::from_slice(&folder.disk.files().read(&folder.path.join(file)).ok()?).ok()
+pub(crate) fn read<T: DeserializeOwned>(directory: &Folder, file: &str) -> Option<T> {
+    serde_json::from_slice(&directory.disk.files().read(&directory.path.join(file)).ok()?).ok()
 }
 
 /// Writes the file atomically.
-async fn write(folder: &Folder, file: &str, saved: impl Serialize) -> io::Result<()> {
-    let (path, text) = (folder.path.join(file), serde_json::to_vec(&saved)?);
+async fn write(directory: &Folder, file: &str, saved: impl Serialize) -> io::Result<()> {
+    let (path, text) = (directory.path.join(file), serde_json::to_vec(&saved)?);
     let replace = move |files: &dyn Files| files.replace(&path, &text, Survives::ProcessCrash);
-    folder.disk.run(replace).await
+    directory.disk.run(replace).await
 }
 
 /// Saves the latest value whenever it changes, at most once per `SAVE_TICK`.
 pub(crate) async fn keep_saving<T: Serialize + Clone>(
-    folder: Option<Folder>,
+    directory: Option<Folder>,
     file: &str,
     mut newest: watch::Receiver<T>,
 ) -> io::Result<()> {
     loop {
         let saved = newest.borrow_and_update().clone();
-        if let Some(folder) = &folder
-            && let Err(error) = write(folder, file, saved).await
+        if let Some(directory) = &directory
+            && let Err(error) = write(directory, file, saved).await
         {
             error!(%error, "cannot save the position in the log of the database in the --state directory");
         }
@@ -60,13 +60,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_position_survives_a_restart() {
-        let folder = tempfile::TempDir::new().expect("a scratch folder");
-        let (path, disk) = (folder.path().to_owned(), Disk::start().expect("a thread"));
-        let folder = Folder { path, disk };
-        assert_eq!(read::<String>(&folder, "position"), None);
+        let directory = tempfile::TempDir::new().expect("a scratch folder");
+        let (path, disk) = (directory.path().to_owned(), Disk::start().expect("a thread"));
+        let directory = Folder { path, disk };
+        assert_eq!(read::<String>(&directory, "position"), None);
         for text in ["log.000001", "log.000002"] {
-            write(&folder, "position", text).await.expect("written");
-            assert_eq!(read::<String>(&folder, "position").as_deref(), Some(text));
+            write(&directory, "position", text).await.expect("written");
+            assert_eq!(read::<String>(&directory, "position").as_deref(), Some(text));
         }
     }
 }

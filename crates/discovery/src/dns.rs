@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn a_changed_replaced_or_missing_file_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let [hosts, resolv] = ["hosts", "resolv.conf"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [hosts, resolv] = ["hosts", "resolv.conf"].map(|name| directory.path().join(name));
         let look = || SystemFiles::of([&hosts, &resolv]);
         fs::write(&hosts, "127.0.0.1 cache-1\n").unwrap();
         let first = look();
@@ -253,7 +253,7 @@ mod tests {
         fs::write(&resolv, "nameserver 127.0.0.1\n").unwrap();
         let second = look();
         assert_ne!(second, first, "one is new");
-        let new = folder.path().join("new");
+        let new = directory.path().join("new");
         fs::write(&new, "127.0.0.2 cache-1\n").unwrap();
         fs::rename(&new, &hosts).unwrap();
         let third = look();

@@ -352,8 +352,11 @@ fn take_index(settings: &Settings) -> io::Result<Option<Saved>> {
         Err(error) => return Err(error),
     };
     fs::remove_file(&path)?;
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        File::open(folder)?.sync_all()?;
+    if let Some(directory) = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty())
+    {
+        File::open(directory)?.sync_all()?;
     }
     let saved = saved::load(&file, slots_of(settings), tables_for(settings.size_bytes, PARTS));
     if saved.is_none() {

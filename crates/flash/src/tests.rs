@@ -15,9 +15,9 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::segments::SEGMENT_BYTES;
 
-fn settings(folder: &Path, size_mib: u64) -> Settings {
+fn settings(directory: &Path, size_mib: u64) -> Settings {
     Settings {
-        file: folder.join("items"),
+        file: directory.join("items"),
         size_bytes: size_mib << 20,
         readers: 2,
         reads_waiting_max: 64,
@@ -125,9 +125,9 @@ fn value(rng: &mut SmallRng, write: u32) -> Vec<u8> {
 fn no_read_returns_an_old_value_whatever_the_drive_does() {
     let mut hits = 0;
     for seed in 0..6 {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let device = Arc::new(Faulty::default());
-        let flash = Flash::on_device(settings(folder.path(), 16), Arc::<Faulty>::clone(&device)).unwrap();
+        let flash = Flash::on_device(settings(directory.path(), 16), Arc::<Faulty>::clone(&device)).unwrap();
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut current: HashMap<u32, Vec<u8>> = HashMap::new();
         for write in 0..15_000 {
@@ -167,13 +167,13 @@ fn no_read_returns_an_old_value_whatever_the_drive_does() {
 
 #[test]
 fn an_orderly_restart_keeps_the_items() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let size_mib = 32;
     let key = |number: u32| format!("key:{number}").into_bytes();
     let value = |number: u32| vec![u8::try_from(number % 251).unwrap(); 900];
     let items = 20_000;
     {
-        let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
+        let flash = Flash::open(settings(directory.path(), size_mib)).unwrap();
         for number in 0..items {
             // Retry when the write buffer is full.
             while !store(&flash, &key(number), &value(number)) {
@@ -183,7 +183,7 @@ fn an_orderly_restart_keeps_the_items() {
         assert!(flash.remove(&key(5)));
         flash.close(7).unwrap();
     }
-    let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
+    let flash = Flash::open(settings(directory.path(), size_mib)).unwrap();
     assert_eq!(flash.mark(), Some(7));
     assert_eq!(get(&flash, &key(5)), None);
     let found = (0..items)
@@ -193,7 +193,7 @@ fn an_orderly_restart_keeps_the_items() {
     assert!(flash.figures().items >= 19_900);
     drop(flash);
     // The previous instance was dropped without `close`, so the tier starts empty.
-    let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
+    let flash = Flash::open(settings(directory.path(), size_mib)).unwrap();
     assert_eq!(
         (0..items)
             .filter(|number| flash.find(&key(*number)).is_some())
@@ -205,12 +205,12 @@ fn an_orderly_restart_keeps_the_items() {
 #[test]
 fn a_damaged_index_or_another_size_starts_an_empty_tier() {
     for damage in ["bytes", "length", "size"] {
-        let folder = tempfile::tempdir().unwrap();
-        let flash = Flash::open(settings(folder.path(), 16)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let flash = Flash::open(settings(directory.path(), 16)).unwrap();
         store(&flash, b"key", b"value");
         flash.close(7).unwrap();
         drop(flash);
-        let index = folder.path().join("items.index");
+        let index = directory.path().join("items.index");
         let mut bytes = std::fs::read(&index).unwrap();
         let last = bytes.len() - 1;
         match damage {
@@ -220,7 +220,7 @@ fn a_damaged_index_or_another_size_starts_an_empty_tier() {
         }
         std::fs::write(&index, bytes).unwrap();
         let size_mib = if damage == "size" { 17 } else { 16 };
-        let flash = Flash::open(settings(folder.path(), size_mib)).unwrap();
+        let flash = Flash::open(settings(directory.path(), size_mib)).unwrap();
         assert_eq!(get(&flash, b"key"), None, "{damage}");
         assert!(store(&flash, b"key", b"new"));
         assert_eq!(get(&flash, b"key").as_deref(), Some(&b"new"[..]));
@@ -229,8 +229,8 @@ fn a_damaged_index_or_another_size_starts_an_empty_tier() {
 
 #[test]
 fn a_scan_visits_every_item_that_can_be_found_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let flash = Flash::open(settings(folder.path(), 16)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let flash = Flash::open(settings(directory.path(), 16)).unwrap();
     let mut rng = SmallRng::seed_from_u64(3);
     for write in 0..12_000 {
         let number = rng.random_range(0..6_000_u32);
@@ -271,11 +271,11 @@ fn a_scan_visits_every_item_that_can_be_found_once() {
 
 #[test]
 fn a_drive_that_refuses_writes_is_left_alone_for_a_while() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let device = Arc::new(Faulty::default());
     let patient = Settings {
         pause_after_error: Duration::from_secs(1_000),
-        ..settings(folder.path(), 16)
+        ..settings(directory.path(), 16)
     };
     let flash = Flash::on_device(patient, Arc::<Faulty>::clone(&device)).unwrap();
     device.fails.store(true, Ordering::Relaxed);
@@ -293,17 +293,17 @@ fn a_drive_that_refuses_writes_is_left_alone_for_a_while() {
 
 #[test]
 fn one_file_serves_one_process_and_must_fit() {
-    let folder = tempfile::tempdir().unwrap();
-    let _first = Flash::open(settings(folder.path(), 16)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let _first = Flash::open(settings(directory.path(), 16)).unwrap();
     assert!(matches!(
-        Flash::open(settings(folder.path(), 16)),
+        Flash::open(settings(directory.path(), 16)),
         Err(OpenError::InUse(_))
     ));
     assert!(matches!(
-        Flash::open(settings(folder.path(), 15)),
+        Flash::open(settings(directory.path(), 15)),
         Err(OpenError::Size(_))
     ));
-    let elsewhere = folder.path().join("no such folder");
+    let elsewhere = directory.path().join("no such folder");
     assert!(matches!(
         Flash::open(settings(&elsewhere, 16)),
         Err(OpenError::Io { .. })
@@ -312,11 +312,11 @@ fn one_file_serves_one_process_and_must_fit() {
 
 #[test]
 fn the_index_stays_within_its_limit_and_keeps_the_newest_items() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let limit = 256 << 10;
     let small = Settings {
         index_bytes_max: limit,
-        ..settings(folder.path(), 64)
+        ..settings(directory.path(), 64)
     };
     let flash = Flash::open(small).unwrap();
     let key = |number: u32| format!("key:{number}").into_bytes();
@@ -344,9 +344,9 @@ fn the_index_stays_within_its_limit_and_keeps_the_newest_items() {
 
 #[test]
 fn reads_that_wait_hold_no_memory_for_their_records() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let device = Arc::new(Faulty::default());
-    let flash = Flash::on_device(settings(folder.path(), 16), Arc::<Faulty>::clone(&device)).unwrap();
+    let flash = Flash::on_device(settings(directory.path(), 16), Arc::<Faulty>::clone(&device)).unwrap();
     let value = vec![7; 900_000];
     for key in [b"first", b"other"] {
         assert!(store(&flash, key, &value));

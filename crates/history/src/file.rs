@@ -10,18 +10,18 @@ use crate::History;
 use crate::cluster::ClusterHistory;
 use crate::image::Damaged;
 
-/// Name of the file in the folder of `--persist` or `--state`.
+/// Name of the file in the directory of `--persist` or `--state`.
 const NAME: &str = "history";
 const CLUSTER_NAME: &str = "cluster-history";
 /// The maximum size of a history file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Loads the history of metrics from this folder. Returns `None` if there is no file.
+/// Loads the history of metrics from this directory. Returns `None` if there is no file.
 ///
 /// # Errors
 /// Fails if the file cannot be read, or is damaged.
-pub fn load(folder: &Path) -> io::Result<Option<History>> {
-    read(&folder.join(NAME), History::from_bytes)
+pub fn load(directory: &Path) -> io::Result<Option<History>> {
+    read(&directory.join(NAME), History::from_bytes)
 }
 
 /// Like [`load`], for the history of the whole cluster.
@@ -45,12 +45,12 @@ fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Damaged>) -> io::Result<Op
     parse(&bytes).map(Some).map_err(io::Error::other)
 }
 
-/// Atomically replaces the history file in this folder.
+/// Atomically replaces the history file in this directory.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn save(folder: &Path, history: &History) -> io::Result<()> {
-    atomic_file::replace(&folder.join(NAME), &history.to_bytes(), Survives::ProcessCrash)
+pub fn save(directory: &Path, history: &History) -> io::Result<()> {
+    atomic_file::replace(&directory.join(NAME), &history.to_bytes(), Survives::ProcessCrash)
 }
 
 /// Like [`save`], for the history of the whole cluster.

@@ -153,8 +153,8 @@ fn counters_that_were_reset_give_no_rate() {
 
 #[test]
 fn a_file_gives_back_the_same_history_or_none() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(crate::load(folder.path()).unwrap(), None);
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(crate::load(directory.path()).unwrap(), None);
     let mut history = History::default();
     history.record(
         START,
@@ -168,14 +168,14 @@ fn a_file_gives_back_the_same_history_or_none() {
     let (_, cost) = history.cost_mut(restart).unwrap();
     (cost.hits_lost, cost.normal_after_seconds) = (12_400, Some(180));
     history.record_reasons(ByReason::from_fn(|_| 2.0));
-    crate::save(folder.path(), &history).unwrap();
-    crate::save(folder.path(), &history).unwrap();
-    assert_eq!(crate::load(folder.path()).unwrap(), Some(history.clone()));
-    let file = folder.path().join("history");
+    crate::save(directory.path(), &history).unwrap();
+    crate::save(directory.path(), &history).unwrap();
+    assert_eq!(crate::load(directory.path()).unwrap(), Some(history.clone()));
+    let file = directory.path().join("history");
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[100] ^= 1;
     std::fs::write(&file, &bytes).unwrap();
-    assert!(crate::load(folder.path()).is_err());
+    assert!(crate::load(directory.path()).is_err());
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn with_reserve(path: &Path, bytes: usize, write: impl Fn() -> io::Result<()>) -
     /// For partly used blocks, and for the directory.
     const MARGIN_BYTES: u64 = 32 * 1024;
     let shrink = || {
-        let open = |folder: &Path| OpenOptions::new().write(true).open(folder.join(RESERVE)).ok();
+        let open = |directory: &Path| OpenOptions::new().write(true).open(directory.join(RESERVE)).ok();
         let reserve = path.ancestors().skip(1).find_map(open)?;
         let length = reserve.metadata().ok()?.len();
         reserve
@@ -109,7 +109,7 @@ fn append(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
         if survives == Survives::PowerFailure {
             file.sync_data()?;
         }
-        // Sync the folder entry of a new file now. A later append may have to survive a power failure, and
+        // Sync the directory entry of a new file now. A later append may have to survive a power failure, and
         // cannot tell that the file is new.
         if length == 0 { sync_name(path) } else { Ok(()) }
     });
@@ -130,8 +130,8 @@ impl Files for SystemFiles {
         fs::read(path)
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
-        let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
         paths.sort();
         Ok(paths)
@@ -160,7 +160,7 @@ impl Files for SystemFiles {
     }
 
     fn create_folder(&self, path: &Path) -> io::Result<()> {
-        let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
+        let missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.is_dir();
         let new: Vec<&Path> = path.ancestors().take_while(missing).collect();
         with_reserve(path, 0, || fs::create_dir_all(path))?;
         new.into_iter().try_for_each(sync_name)
@@ -177,8 +177,10 @@ impl Files for SystemFiles {
     }
 }
 
-/// Waits until the entry of `path` in its folder is on the disk.
+/// Waits until the entry of `path` in its directory is on the disk.
 fn sync_name(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -10,8 +10,8 @@ use atomic_file::Survives;
 pub trait Files: Send + Sync {
     /// The whole contents of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// The paths of the files and folders in `folder`, sorted.
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
+    /// The paths of the files and directories in `folder`, sorted.
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     /// Replaces or creates a file in one step.
     fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
     /// Appends to a file, which it creates if needed. A failed append leaves nothing.
@@ -20,9 +20,9 @@ pub trait Files: Send + Sync {
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder with everything in it.
+    /// Removes a directory with everything in it.
     fn remove_folder(&self, path: &Path) -> io::Result<()>;
-    /// Creates a folder and its parents, unless they exist.
+    /// Creates a directory and its parents, unless they exist.
     fn create_folder(&self, path: &Path) -> io::Result<()>;
     /// Creates a file and locks it until the result is dropped. Fails with `WouldBlock` if it is locked.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;

@@ -40,7 +40,7 @@ impl FailoverMark {
         Some(Self { ledger, gate })
     }
 
-    /// The key of this router's mark. Its next process knows the same keys if it has the same state folder.
+    /// The key of this router's mark. Its next process knows the same keys if it has the same state directory.
     fn key(&self) -> &[u8] {
         match self.ledger.router_id.as_str() {
             "" => self.ledger.run.as_bytes(),

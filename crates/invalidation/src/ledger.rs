@@ -72,7 +72,7 @@ pub struct LedgerConfig {
     pub own_keys: OwnKeys,
     pub tls: Tls,
     pub sync: SyncPolicy,
-    /// The folder in which pending deletes are saved (`--state`).
+    /// The directory in which pending deletes are saved (`--state`).
     pub folder: Option<PathBuf>,
     pub disk: Disk,
 }
@@ -181,14 +181,14 @@ pub struct Ledger {
     pub(crate) state: Mutex<LedgerState>,
     pub(crate) wakers: Arc<Wakers>,
     pub limits: BacklogConfig,
-    /// The id in the `--state` folder. Empty without a folder.
+    /// The id in the `--state` directory. Empty without a directory.
     pub router_id: String,
-    /// The ids that the folder had in other places, and that no earlier process has succeeded.
+    /// The ids that the directory had in other places, and that no earlier process has succeeded.
     former_ids: Vec<String>,
     /// Those ids, from when their routers are known to have ended until their notices are taken over.
     pub(crate) succeeded: Mutex<Vec<String>>,
     pub(crate) bulletin: OnceLock<Arc<dyn Bulletin>>,
-    /// The boot id of the machine, unless each write to that folder is synced.
+    /// The boot id of the machine, unless each write to that directory is synced.
     pub(crate) boot_id: Option<String>,
     /// A random id of this router process.
     pub(crate) run: String,
@@ -201,9 +201,9 @@ pub struct Ledger {
     pub(crate) to_clear: RwLock<Vec<Pattern>>,
     pub(crate) has_keys_to_clear: AtomicBool,
     pub(crate) tls: Tls,
-    /// Where long key lists are kept while they are used: the state folder, or else the one for temporary files.
+    /// Where long key lists are kept while they are used: the state directory, or else the one for temporary files.
     pub lists_folder: PathBuf,
-    /// The state folder and its files, until the ledger's background task takes them.
+    /// The state directory and its files, until the ledger's background task takes them.
     pub(crate) storage: Mutex<Option<Storage>>,
     disk: Option<Disk>,
     gutter_keys: Arc<GutterKeys>,
@@ -221,7 +221,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Opens the ledger. With a folder, it locks the folder and loads the saved entries.
+    /// Opens the ledger. With a directory, it locks the directory and loads the saved entries.
     pub fn open(config: LedgerConfig) -> Result<Arc<Self>, SpoolError> {
         Self::open_at(config, None)
     }
@@ -229,13 +229,17 @@ impl Ledger {
     fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Self>, SpoolError> {
         let mut ledger = Self::new(config.limits, config.folder.is_some());
         (ledger.own_keys, ledger.tls) = (config.own_keys, config.tls);
-        if let Some(folder) = &config.folder {
-            let (mut storage, unassigned) =
-                Storage::open(config.disk.files(), folder, config.sync, ledger.state.get_mut())?;
+        if let Some(directory) = &config.folder {
+            let (mut storage, unassigned) = Storage::open(
+                config.disk.files(),
+                directory,
+                config.sync,
+                ledger.state.get_mut(),
+            )?;
             if let Some(home) = home {
                 ledger.former_ids = storage.move_to(config.disk.files(), home)?;
             }
-            ledger.lists_folder.clone_from(folder);
+            ledger.lists_folder.clone_from(directory);
             ledger.router_id.clone_from(&storage.router_id);
             ledger.boot_id = host::internal::boot_id().filter(|_| config.sync == SyncPolicy::Off);
             ledger.storage = Mutex::new(Some(storage));
@@ -256,7 +260,7 @@ impl Ledger {
     }
 
     fn new(mut limits: BacklogConfig, durable: bool) -> Self {
-        // Disable stale flags without a state folder, because they need a router id that survives a restart.
+        // Disable stale flags without a state directory, because they need a router id that survives a restart.
         limits.lease = limits.lease.filter(|_| durable);
         let survives = durable || limits.marks == Some(Marks::Durable);
         let mut state = LedgerState::new(
@@ -363,7 +367,7 @@ impl Ledger {
         self.wakers.server_poller.notify_one();
     }
 
-    /// Assigns the pending deletes loaded from the state folder to these servers. Files of the old format 1
+    /// Assigns the pending deletes loaded from the state directory to these servers. Files of the old format 1
     /// stay until their entries are saved under the server's address.
     fn assign(&self, state: &mut LedgerState, pools: &[ReplicatedPool], in_use: &[usize]) {
         let mut unassigned = self.unassigned.lock();
@@ -403,7 +407,7 @@ impl Ledger {
             for key in recovered.damaged.then_some(EVERYTHING).into_iter().chain(keys) {
                 state.carry_over(number, key);
             }
-            state.converted(recovered.folder);
+            state.converted(recovered.directory);
         }
     }
 
@@ -747,17 +751,17 @@ impl Ledger {
         Arc::clone(&self.gutter_keys)
     }
 
-    /// The thread that writes the `--state` folder.
+    /// The thread that writes the `--state` directory.
     pub const fn state_disk(&self) -> Option<&Disk> {
         self.disk.as_ref()
     }
 
-    /// Whether pending deletes are saved in a state folder.
+    /// Whether pending deletes are saved in a state directory.
     pub const fn are_durable(&self) -> bool {
         self.durable
     }
 
-    /// Whether pending deletes survive the end of this process, in the state folder or at the coordinator.
+    /// Whether pending deletes survive the end of this process, in the state directory or at the coordinator.
     pub fn survive(&self) -> bool {
         self.durable || self.limits.marks == Some(Marks::Durable)
     }
@@ -841,7 +845,7 @@ impl Ledger {
 pub(crate) mod identity {
     use super::{Arc, Bulletin, Ledger, LedgerConfig, SpoolError};
 
-    /// Like [`Ledger::open`]. A folder that was last used in another `home` gets a new router id, and keeps its entries.
+    /// Like [`Ledger::open`]. A directory that was last used in another `home` gets a new router id, and keeps its entries.
     pub fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Ledger>, SpoolError> {
         Ledger::open_at(config, home)
     }
@@ -850,12 +854,12 @@ pub(crate) mod identity {
         ledger.former_ids.clone()
     }
 
-    /// Notes that the router `former` runs, so that no later process of this copy of its folder succeeds it.
+    /// Notes that the router `former` runs, so that no later process of this copy of its directory succeeds it.
     pub fn disown(ledger: &Ledger, former: String) {
         ledger.state.lock().forget_former_id(former);
     }
 
-    /// Takes over the notices of the router `former`, whose folder this router has.
+    /// Takes over the notices of the router `former`, whose directory this router has.
     pub fn succeed(ledger: &Ledger, former: String) {
         ledger.succeeded.lock().push(former);
         ledger.wakers.coordinator.notify_one();

@@ -23,11 +23,11 @@ pub mod internal {
 
     /// Links an empty program with the list. Some linkers, such as mold and gold, refuse it.
     fn links() -> Option<bool> {
-        let folder = PathBuf::from(var("OUT_DIR").ok()?);
-        std::fs::write(folder.join("probe.rs"), "fn main() {}").ok()?;
+        let directory = PathBuf::from(var("OUT_DIR").ok()?);
+        std::fs::write(directory.join("probe.rs"), "fn main() {}").ok()?;
         let flags = var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
         let output = Command::new(var("RUSTC").ok()?)
-            .current_dir(folder)
+            .current_dir(directory)
             .args(["probe.rs", "--target", &var("TARGET").ok()?])
             .args(flags.split_terminator('\x1f'))
             .args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))

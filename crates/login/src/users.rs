@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn a_broken_file_leaves_the_old_users() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let path = folder.path().join("users");
+        let directory = tempfile::TempDir::new().unwrap();
+        let path = directory.path().join("users");
         std::fs::write(&path, "a:1\n").unwrap();
         let users = Users::load(&path).unwrap();
         std::fs::write(&path, "nonsense\n").unwrap();

@@ -225,8 +225,8 @@ mod tests {
 
     #[test]
     fn what_is_written_is_there_after_the_next_opening() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("bytes");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("bytes");
         let mut file = open(&path).unwrap();
         file.reserve(0, PAGE as u64).unwrap();
         let (mut first, mut second) = (file.map_next(PAGE).unwrap(), file.map_next(PAGE).unwrap());
@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn a_file_stays_locked_until_its_last_region_is_dropped() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("bytes");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("bytes");
         let mut file = open(&path).unwrap();
         let region = file.map_next(PAGE).unwrap();
         assert!(open(&path).is_err());

@@ -146,15 +146,15 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     /// Reads the list at full speed, and keeps the lines that are `wanted` for [`Self::next`]. While a slow reader has
     /// memcached's list, any other request for a list blocks a thread of that server.
     ///
-    /// If neither `folder` nor a temporary folder has room for all lines, the rest stays with the server, and is not filtered.
+    /// If neither `folder` nor a temporary directory has room for all lines, the rest stays with the server, and is not filtered.
     pub async fn read_ahead(
         &mut self,
-        folder: &Path,
+        directory: &Path,
         mut wanted: impl FnMut(&[u8]) -> bool,
     ) -> io::Result<()> {
         while let Some(line) = self.receive().await? {
-            if wanted(&line) && !self.spool.push(&line, folder).await {
-                info!(folder = %folder.display(), "the directory has no room for a whole key list, so the server sends it slowly");
+            if wanted(&line) && !self.spool.push(&line, directory).await {
+                info!(folder = %directory.display(), "the directory has no room for a whole key list, so the server sends it slowly");
                 break;
             }
         }

@@ -41,21 +41,21 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Adds a line. Returns false if no further line should be added, because neither `folder` nor a temporary folder has
+    /// Adds a line. Returns false if no further line should be added, because neither `folder` nor a temporary directory has
     /// room.
-    pub(crate) async fn push(&mut self, line: &[u8], folder: &Path) -> bool {
+    pub(crate) async fn push(&mut self, line: &[u8], directory: &Path) -> bool {
         self.back.extend_from_slice(line);
         self.back.extend_from_slice(b"\n");
         self.back.len() < BLOCK_BYTES
-            || self.written_bytes < FILE_BYTES_MAX && self.write(folder).await.is_ok()
+            || self.written_bytes < FILE_BYTES_MAX && self.write(directory).await.is_ok()
     }
 
-    async fn write(&mut self, folder: &Path) -> io::Result<()> {
-        let (file, folder) = (self.file.clone(), folder.to_owned());
+    async fn write(&mut self, directory: &Path) -> io::Result<()> {
+        let (file, directory) = (self.file.clone(), directory.to_owned());
         let (block, at) = (self.back.to_vec(), self.written_bytes);
         let written = spawn_blocking(move || {
-            let folders = [folder, std::env::temp_dir(), PathBuf::from("/var/tmp")];
-            let file = file.map_or_else(|| Scratch::create(&folders).map(Arc::new), Ok)?;
+            let directories = [directory, std::env::temp_dir(), PathBuf::from("/var/tmp")];
+            let file = file.map_or_else(|| Scratch::create(&directories).map(Arc::new), Ok)?;
             file.write(&block, at).map(|()| file)
         });
         self.file = Some(written.await??);
@@ -98,10 +98,10 @@ struct Scratch {
 
 impl Scratch {
     /// Uses the first of `folders` that is on a disk with room, or else the first on a tmpfs.
-    fn create(folders: &[PathBuf]) -> io::Result<Self> {
-        let files = folders
+    fn create(directories: &[PathBuf]) -> io::Result<Self> {
+        let files = directories
             .iter()
-            .filter_map(|folder| tempfile::tempfile_in(folder).ok());
+            .filter_map(|directory| tempfile::tempfile_in(directory).ok());
         let usable = files.map(Self::of).filter(Self::has_room);
         let best = usable.min_by_key(|scratch| scratch.memory_bytes.is_some());
         best.ok_or_else(|| io::ErrorKind::StorageFull.into())
@@ -157,7 +157,8 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_tmpfs_is_used_only_if_no_disk_has_room() {
         use super::{MEMORY_BYTES, Relaxed, Scratch};
-        let create = |folders: &[&str]| Scratch::create(&Vec::from_iter(folders.iter().map(Into::into)));
+        let create =
+            |directories: &[&str]| Scratch::create(&Vec::from_iter(directories.iter().map(Into::into)));
         assert!(create(&["/no/such/folder"]).is_err());
         let disk = env!("CARGO_MANIFEST_DIR");
         if create(&[disk]).is_ok_and(|it| it.memory_bytes.is_none()) {
@@ -169,18 +170,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_lines_return_in_their_order_from_any_folder() {
-        for folder in [env!("CARGO_MANIFEST_DIR"), "/dev/shm", "/no/such/folder"] {
+    async fn all_lines_return_in_their_order_from_any_directory() {
+        for directory in [env!("CARGO_MANIFEST_DIR"), "/dev/shm", "/no/such/folder"] {
             let (mut spool, mut pushed) = (Spool::default(), 0);
             let line = |number: usize| format!("key={number:0width$}", width = number % 90);
             for number in 0..60_000 {
                 pushed += 1;
-                if !spool.push(line(number).as_bytes(), folder.as_ref()).await {
+                if !spool.push(line(number).as_bytes(), directory.as_ref()).await {
                     break;
                 }
             }
             assert!(pushed > 10_000 && spool.back.len() < 2 << 20);
-            if cfg!(target_os = "linux") && folder == "/dev/shm" {
+            if cfg!(target_os = "linux") && directory == "/dev/shm" {
                 assert_eq!(pushed, 60_000);
             }
             for number in 0..pushed {

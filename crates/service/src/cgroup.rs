@@ -12,7 +12,7 @@ pub fn memory_limit_bytes() -> Option<u64> {
     limit_below(Path::new("/"))
 }
 
-/// The limit by the files of a system whose root folder is `root`.
+/// The limit by the files of a system whose root directory is `root`.
 fn limit_below(root: &Path) -> Option<u64> {
     lowest_limit(|path| {
         // The name of an unrelated mount or group need not be UTF-8.
@@ -50,18 +50,18 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
         has(controllers, controller).then_some(group)
     })?;
     // A container often sees only its own part of the tree.
-    let folder = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
+    let directory = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
     if controller == "memory" {
         // The statistics of version 1 have the lowest limit of all parents, also of those that are not mounted.
         return Some(vec![
-            folder.join("memory.limit_in_bytes"),
-            folder.join("memory.stat"),
+            directory.join("memory.limit_in_bytes"),
+            directory.join("memory.stat"),
         ]);
     }
-    let visible = folder
+    let visible = directory
         .ancestors()
         .take_while(|above| above.starts_with(&mount_point));
-    let files = |folder: &Path| ["memory.max", "memory.high"].map(|name| folder.join(name));
+    let files = |directory: &Path| ["memory.max", "memory.high"].map(|name| directory.join(name));
     Some(visible.flat_map(files).collect())
 }
 
@@ -147,11 +147,11 @@ mod tests {
             format!("0::{own_group}\n").as_bytes(),
         );
         for (group, limit) in limits {
-            let folder = Path::new("sys/fs/cgroup").join(group);
-            write(&folder.join("memory.max"), format!("{limit}\n").as_bytes());
-            write(&folder.join("memory.high"), b"max\n");
-            write(&folder.join("memory.current"), b"4096\n");
-            write(&folder.join("memory.swap.max"), b"0\n");
+            let directory = Path::new("sys/fs/cgroup").join(group);
+            write(&directory.join("memory.max"), format!("{limit}\n").as_bytes());
+            write(&directory.join("memory.high"), b"max\n");
+            write(&directory.join("memory.current"), b"4096\n");
+            write(&directory.join("memory.swap.max"), b"0\n");
         }
         limit_below(root.path())
     }

@@ -57,13 +57,13 @@ fn is_like_a_path(name: &str) -> bool {
         let count = |is: fn(&char) -> bool| part.chars().filter(is).count();
         count(char::is_ascii_uppercase) >= 4 && count(char::is_ascii_lowercase) >= 4 && !part.contains('.')
     };
-    let has_folder = ["/", "./", "../", "~/"]
+    let has_directory = ["/", "./", "../", "~/"]
         .iter()
         .any(|start| name.starts_with(start));
     let has_ending = [".pem", ".crt", ".cer", ".key", ".der", ".txt", ".conf", ".token"]
         .iter()
         .any(|ending| name.ends_with(ending));
-    name.chars().all(is_plain) && (has_ending || has_folder && !name.split('/').any(is_random))
+    name.chars().all(is_plain) && (has_ending || has_directory && !name.split('/').any(is_random))
 }
 
 #[cfg(test)]

@@ -133,8 +133,8 @@ impl Cluster {
     pub async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), ClusterError> {
         let (name, address) = (self.nodes[number].name.clone(), self.nodes[number].address);
         if memory == Memory::Cold {
-            // The folder may not exist, because a killed node saves no memory file.
-            let _ = std::fs::remove_dir_all(self.memory_folder(&name));
+            // The directory may not exist, because a killed node saves no memory file.
+            let _ = std::fs::remove_dir_all(self.memory_directory(&name));
         }
         let (_, body) = self.bring_up(&name, Some(address)).await?;
         self.nodes[number].body = body;

@@ -188,7 +188,7 @@ impl Cluster {
         let mut of_server = options::of_server(&self.spec, self.needs.ttl_jitter);
         of_server.push(format!("-p{}", members.server_port));
         let path = |path: &Path| path.display().to_string();
-        let persist = self.needs.memory_kept.then(|| path(&self.memory_folder(name)));
+        let persist = self.needs.memory_kept.then(|| path(&self.memory_directory(name)));
         let options = [
             ("name", name.to_owned()),
             ("join", Vec::from_iter(join.take(64)).join(",")),

@@ -116,7 +116,7 @@ pub struct Cluster {
 pub struct Needs {
     /// Put a relay in front of each node, so that the node can be partitioned or slowed down.
     pub relay: bool,
-    /// Give each node a folder to persist its memory in, so that it can restart warm.
+    /// Give each node a directory to persist its memory in, so that it can restart warm.
     pub memory_kept: bool,
     /// The fraction by which nodes randomize TTLs, if configured.
     pub ttl_jitter: Option<f64>,
@@ -146,7 +146,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Starts the cluster. Its processes write their logs to the folder `logs`.
+    /// Starts the cluster. Its processes write their logs to the directory `logs`.
     pub async fn start(
         spec: &ClusterSpec,
         fleet: &Fleet,

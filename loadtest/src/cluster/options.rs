@@ -20,7 +20,7 @@ const OF_ROUTERS: &str = "--migration-timeout --warm-for --protect-database --ge
 /// With this option in `args`, a scenario's jitter only shortens times to live, as that of `cache-node` does.
 pub(crate) const EARLY_JITTER: &str = "--ttl-jitter-mode=early";
 
-/// A server's options, without its address and its folder. `jitter` is that of the scenario's times to live.
+/// A server's options, without its address and its directory. `jitter` is that of the scenario's times to live.
 pub(super) fn of_server(spec: &ClusterSpec, jitter: Option<f64>) -> Vec<String> {
     let node = &spec.node;
     let mebibytes = node.memory.0.div_ceil(1 << 20).max(1);

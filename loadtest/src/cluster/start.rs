@@ -55,7 +55,7 @@ impl Cluster {
         if self.needs.memory_kept {
             args.extend([
                 "--persist".to_owned(),
-                self.memory_folder(name).display().to_string(),
+                self.memory_directory(name).display().to_string(),
             ]);
         }
         args.extend(options);
@@ -63,8 +63,8 @@ impl Cluster {
         Ok((process.address, Body::Process(process)))
     }
 
-    /// Returns the folder in which a node persists its memory across restarts.
-    pub(super) fn memory_folder(&self, node: &str) -> PathBuf {
+    /// Returns the directory in which a node persists its memory across restarts.
+    pub(super) fn memory_directory(&self, node: &str) -> PathBuf {
         self.file_of(node, "memory")
     }
 
@@ -102,7 +102,7 @@ impl Cluster {
         if self.spec.copies > 1 && self.spec.zones > 1 {
             args.extend(["--zone", zone_name(0)].map(str::to_owned));
         }
-        // Without this folder, every delete fails while one of its servers is down.
+        // Without this directory, every delete fails while one of its servers is down.
         let state = self.logs.join(format!("{name}.state"));
         args.extend(["--state".to_owned(), state.display().to_string()]);
         args.extend(options::of_router(spec));

@@ -42,12 +42,12 @@ fn both() -> Result<Exit, Exit> {
         scenario::load(SCENARIO, &overrides).map_err(|diagnostic| refuse(&diagnostic, Exit::RunError))
     };
     let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
-    let folder = Artefacts::create(Path::new("runs"), "demo", &of(true)?.toml).map_err(failed)?;
+    let directory = Artefacts::create(Path::new("runs"), "demo", &of(true)?.toml).map_err(failed)?;
     let mut groups = Vec::new();
     for (name, warm) in WAYS {
         let mut scenario = of(warm)?;
         name.clone_into(&mut scenario.name);
-        let outcome = run::in_one_line(&scenario, None, folder.folder())?;
+        let outcome = run::in_one_line(&scenario, None, directory.folder())?;
         let exit = Verdict::of(&outcome).exit();
         if exit != Exit::Pass {
             eprint!("{}", report::card::text(&outcome));
@@ -75,13 +75,17 @@ fn both() -> Result<Exit, Exit> {
     ));
     let [usual_windows, our_windows] = outcomes.map(windows_after_join);
     let caption = caption(&usual_windows, &our_windows);
-    report::write(&folder.report_html(), &page::of_comparison(&groups, &comparison)).map_err(failed)?;
+    report::write(
+        &directory.report_html(),
+        &page::of_comparison(&groups, &comparison),
+    )
+    .map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
         terminal_chart::titled("Hit rate", &[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),
         caption.unwrap_or_default(),
         sentences.join("\n"),
-        folder.report_html().display()
+        directory.report_html().display()
     ));
     Ok(match (printed, is_kept) {
         (Exit::Pass, false) => Exit::ThresholdFailed,

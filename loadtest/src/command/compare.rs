@@ -33,7 +33,7 @@ pub fn main(args: &CompareArgs) -> Exit {
         return exit;
     }
     let group = |paths: &String| {
-        // A comma can also be part of a folder's name.
+        // A comma can also be part of a directory's name.
         let all = match Path::new(paths).exists() {
             true => vec![paths.as_str()],
             false => paths.split(',').collect(),

@@ -69,7 +69,7 @@ pub(super) fn check(option: &str, path: &Path, content: Content, inputs: &[&Path
         let file = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
         Some((file.dev(), file.ino()))
     };
-    // The folder of a run stands for its result.
+    // The directory of a run stands for its result.
     let mut inputs = inputs
         .iter()
         .filter_map(|input| identity(input).or_else(|| identity(&input.join("run.json"))));

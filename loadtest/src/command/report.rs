@@ -26,12 +26,12 @@ pub fn main(args: &ReportArgs) -> Exit {
         Ok(outcome) => outcome,
         Err(error) => return refuse(&error, Exit::BadInput),
     };
-    let folder = if args.run.is_dir() {
+    let directory = if args.run.is_dir() {
         args.run.clone()
     } else {
         args.run.with_file_name("")
     };
-    let path = args.out.clone().unwrap_or_else(|| folder.join("report.html"));
+    let path = args.out.clone().unwrap_or_else(|| directory.join("report.html"));
     if let Err(exit) = output::check("--out", &path, Content::Page, &[&args.run]) {
         return exit;
     }

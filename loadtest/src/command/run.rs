@@ -135,7 +135,7 @@ impl RunArgs {
             ("--junit", flags.junit.clone(), Content::Junit),
             (
                 "--csv",
-                flags.csv.as_ref().map(|folder| folder.join("series.csv")),
+                flags.csv.as_ref().map(|directory| directory.join("series.csv")),
                 Content::Series,
             ),
         ] {
@@ -390,7 +390,7 @@ fn write_json(args: &RunArgs, groups: &[Runs]) -> Result<(), Exit> {
             failed => Err(failed),
         };
     }
-    // If the folder cannot be made, the write fails and names the reason.
+    // If the directory cannot be made, the write fails and names the reason.
     let _ = path.parent().map(std::fs::create_dir_all);
     report::write(path, &text).map_err(|error| refuse(&error, Exit::RunError))
 }
@@ -501,7 +501,7 @@ pub(super) fn report_run_error(error: RunError) -> Exit {
     refuse(&error, exit)
 }
 
-/// Runs the scenario with only a progress bar as output. Its files go to a new folder under `root`.
+/// Runs the scenario with only a progress bar as output. Its files go to a new directory under `root`.
 pub(super) fn in_one_line(
     scenario: &Scenario,
     prepared: Option<Prepared>,

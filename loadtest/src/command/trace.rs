@@ -375,8 +375,8 @@ mod tests {
     #[test]
     fn what_is_converted_reads_back_the_same() {
         let trace = Trace::twitter_c52(Some(500)).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("again.csv");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("again.csv");
         std::fs::write(&path, csv(&trace, &[])).unwrap();
         assert_eq!(Trace::open(&path, None).unwrap().rows, trace.rows);
     }

@@ -41,7 +41,7 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
-    /// Pairs of a file in the run's folder and the requested path of its copy.
+    /// Pairs of a file in the run's directory and the requested path of its copy.
     #[must_use]
     pub fn copies(&self) -> Vec<(&'static str, PathBuf)> {
         let files = [
@@ -50,7 +50,7 @@ impl RunFlags {
             ("run.json", self.json.clone()),
             (
                 "series.csv",
-                self.csv.as_ref().map(|folder| folder.join("series.csv")),
+                self.csv.as_ref().map(|directory| directory.join("series.csv")),
             ),
         ];
         files

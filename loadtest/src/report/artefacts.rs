@@ -1,4 +1,4 @@
-//! A run's output folder. It is created before the run starts, so that errors show early, and filled when the
+//! A run's output directory. It is created before the run starts, so that errors show early, and filled when the
 //! run ends.
 
 use std::io;
@@ -10,9 +10,9 @@ use crate::former::{kept_run, sentences};
 use crate::measure::outcome::{Outcome, Row, SCHEMA_VERSION};
 use crate::measure::result::{Facts, RunResult};
 
-/// Maximum number of characters of the scenario's name in a run folder's name.
+/// Maximum number of characters of the scenario's name in a run directory's name.
 const SLUG_CHARS_MAX: usize = 60;
-/// Maximum number of run folders for the same scenario and start second.
+/// Maximum number of run directories for the same scenario and start second.
 const SAME_SECOND_MAX: u32 = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,17 +39,17 @@ fn plain(error: &io::Error) -> String {
     }
 }
 
-/// The folder that holds one run's output files.
+/// The directory that holds one run's output files.
 #[derive(Debug, Clone)]
 pub struct Artefacts {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Artefacts {
     /// Makes `<root>/<name>-<utc>/` and puts `scenario.toml` there.
     ///
     /// # Errors
-    /// The folder cannot be made or written to.
+    /// The directory cannot be made or written to.
     pub fn create(root: &Path, name: &str, scenario_toml: &str) -> Result<Self, ArtefactError> {
         let base = format!("{}-{}", slug(name), clock::utc_stamp(clock::unix_now().as_secs()));
         let refuse = |path: &Path, source| {
@@ -62,19 +62,19 @@ impl Artefacts {
             return refuse(root, error);
         }
         for attempt in 1..=SAME_SECOND_MAX {
-            let folder = root.join(if attempt == 1 {
+            let directory = root.join(if attempt == 1 {
                 base.clone()
             } else {
                 format!("{base}-{attempt}")
             });
-            match std::fs::create_dir(&folder) {
+            match std::fs::create_dir(&directory) {
                 Ok(()) => {
-                    let artefacts = Self { folder };
+                    let artefacts = Self { directory };
                     artefacts.put("scenario.toml", scenario_toml)?;
                     return Ok(artefacts);
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return refuse(&folder, error),
+                Err(error) => return refuse(&directory, error),
             }
         }
         refuse(&root.join(base), io::ErrorKind::AlreadyExists.into())
@@ -82,12 +82,12 @@ impl Artefacts {
 
     #[must_use]
     pub fn folder(&self) -> &Path {
-        &self.folder
+        &self.directory
     }
 
     #[must_use]
     pub fn report_html(&self) -> PathBuf {
-        self.folder.join("report.html")
+        self.directory.join("report.html")
     }
 
     /// Writes all of a run's output files. `run.json` comes first, because it matters most if the disk fills
@@ -109,15 +109,17 @@ impl Artefacts {
         self.put("series.csv", &series(&outcome.series))
     }
 
-    /// Copies one of the run's output files to another path, creating its folder if needed.
+    /// Copies one of the run's output files to another path, creating its directory if needed.
     ///
     /// # Errors
     /// The copy cannot be written.
     pub fn copy(&self, name: &str, copy: &Path) -> Result<(), ArtefactError> {
-        let folder = copy.parent().filter(|folder| !folder.as_os_str().is_empty());
-        folder
+        let directory = copy
+            .parent()
+            .filter(|directory| !directory.as_os_str().is_empty());
+        directory
             .map_or(Ok(()), std::fs::create_dir_all)
-            .and_then(|()| std::fs::copy(self.folder.join(name), copy))
+            .and_then(|()| std::fs::copy(self.directory.join(name), copy))
             .map(drop)
             .map_err(|source| ArtefactError::Write {
                 path: copy.to_owned(),
@@ -126,7 +128,7 @@ impl Artefacts {
     }
 
     fn put(&self, name: &str, text: &str) -> Result<(), ArtefactError> {
-        write(&self.folder.join(name), text)
+        write(&self.directory.join(name), text)
     }
 }
 
@@ -163,7 +165,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
     })
 }
 
-/// Loads a saved run from its folder or its `run.json`.
+/// Loads a saved run from its directory or its `run.json`.
 ///
 /// # Errors
 /// The file is missing, damaged or has an unsupported schema version.
@@ -209,7 +211,7 @@ fn with_facts(outcome: Outcome, run: &serde_json::Value) -> RunResult {
     }
 }
 
-/// Converts a scenario's name to a form that is safe in a folder name.
+/// Converts a scenario's name to a form that is safe in a directory name.
 fn slug(name: &str) -> String {
     let slug: String = name
         .chars()
@@ -268,9 +270,9 @@ mod tests {
     }
 
     #[test]
-    fn two_runs_in_one_second_get_two_folders() {
+    fn two_runs_in_one_second_get_two_directories() {
         let root = tempfile::tempdir().unwrap();
-        let folders: Vec<_> = (0..3)
+        let directories: Vec<_> = (0..3)
             .map(|_| {
                 Artefacts::create(root.path(), "x", "")
                     .unwrap()
@@ -278,7 +280,7 @@ mod tests {
                     .to_owned()
             })
             .collect();
-        assert!(folders[0] != folders[1] && folders[1] != folders[2]);
+        assert!(directories[0] != directories[1] && directories[1] != directories[2]);
     }
 
     #[test]

@@ -97,9 +97,9 @@ pub struct Progress {
     pub nodes: usize,
 }
 
-/// A run's environment: its log folder, progress observer and interrupt signal.
+/// A run's environment: its log directory, progress observer and interrupt signal.
 pub struct Stage {
-    /// The folder for the logs of the cluster's processes.
+    /// The directory for the logs of the cluster's processes.
     pub logs: PathBuf,
     pub observer: Box<dyn Observer>,
     /// Becomes true when the user interrupts. Results up to that point are still reported.

@@ -23,7 +23,7 @@ pub fn load(name: &str, overrides: &Overrides) -> Result<Scenario> {
 /// Like `load`, but lists missing permissions in `needs` instead of failing. Used for `check` and dry runs.
 pub fn check_only(name: &str, overrides: &Overrides) -> Result<Scenario> {
     let source = open(name)?;
-    check(read_merged(&source, &folder_of(name), 0)?, overrides)
+    check(read_merged(&source, &directory_of(name), 0)?, overrides)
 }
 
 fn permitted(scenario: Scenario) -> Result<Scenario> {
@@ -73,13 +73,13 @@ fn open(name: &str) -> Result<Arc<Source>> {
     }
 }
 
-fn folder_of(name: &str) -> PathBuf {
-    let folder = Path::new(name).parent().filter(|_| !name.starts_with("builtin:"));
-    folder.map_or_else(PathBuf::new, Path::to_path_buf)
+fn directory_of(name: &str) -> PathBuf {
+    let directory = Path::new(name).parent().filter(|_| !name.starts_with("builtin:"));
+    directory.map_or_else(PathBuf::new, Path::to_path_buf)
 }
 
 /// Parses a scenario and merges it over the one that it extends. Its paths are relative to `folder`.
-fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node> {
+fn read_merged(source: &Arc<Source>, directory: &Path, depth: usize) -> Result<Node> {
     let mut node = tree::parse(source)?;
     let trace = node
         .get("workload")
@@ -88,7 +88,7 @@ fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node
         .and_then(|trace| trace.get("file")?.text())
         .filter(|path| !path.starts_with("builtin:"))
     {
-        let path = Value::String(folder.join(path).to_string_lossy().into_owned());
+        let path = Value::String(directory.join(path).to_string_lossy().into_owned());
         let keys = ["workload", "popularity", "file"];
         put(
             &mut node,
@@ -116,12 +116,12 @@ fn read_merged(source: &Arc<Source>, folder: &Path, depth: usize) -> Result<Node
     let name = if name.starts_with("builtin:") {
         name.to_owned()
     } else {
-        folder.join(name).to_string_lossy().into_owned()
+        directory.join(name).to_string_lossy().into_owned()
     };
     // If the base scenario cannot be opened, report the error at this file's `extends` value.
     let below = open(&name)
         .map_err(|diagnostic| Diagnostic::new(&extends.origin, diagnostic.message, diagnostic.expected))?;
-    let mut below = read_merged(&below, &folder_of(&name), depth + 1)?;
+    let mut below = read_merged(&below, &directory_of(&name), depth + 1)?;
     // If this file sets another cluster mode, discard the inherited `[cluster]` settings.
     let mode = |node: &Node| {
         node.get("cluster")

@@ -549,8 +549,8 @@ fn a_scenario_of_an_earlier_release_is_translated() {
 
 #[test]
 fn a_check_names_the_permissions_that_a_run_needs() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("staging.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("staging.toml");
     let text = "name = \"staging\"\nextends = \"builtin:resize\"\n[cluster]\nmode = \"attach\"\nnodes = [\"a=10.0.0.1:11211\", \"b=10.0.0.2:11211\"]\n\
                 spares = [\"c=10.0.0.3:11211\"]\nrouter = \"10.0.0.9:11211\"\nadmin = \"10.0.0.9:9311\"\n";
     std::fs::write(&file, text).unwrap();

@@ -101,8 +101,8 @@ impl Saved {
     }
 
     /// Reads the file in `folder`. The result is empty if there is none, or if it cannot be read.
-    pub(crate) fn load(files: &dyn Files, folder: Option<&Path>) -> Self {
-        let Some(path) = folder.map(|folder| folder.join(FILE)) else {
+    pub(crate) fn load(files: &dyn Files, directory: Option<&Path>) -> Self {
+        let Some(path) = directory.map(|directory| directory.join(FILE)) else {
             return Self::default();
         };
         let read = || -> io::Result<Self> {
@@ -120,8 +120,8 @@ impl Saved {
         })
     }
 
-    pub(super) async fn write(&self, disk: &Disk, folder: &Path) -> io::Result<()> {
-        let (path, bytes) = (folder.join(FILE), serde_json::to_vec(self)?);
+    pub(super) async fn write(&self, disk: &Disk, directory: &Path) -> io::Result<()> {
+        let (path, bytes) = (directory.join(FILE), serde_json::to_vec(self)?);
         disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
             .await
     }

@@ -21,8 +21,8 @@ const FILE: &str = "database-read.json";
 impl Database {
     /// Takes over the delay of the last process, before the router answers its first get.
     pub(super) fn inherit_delay(&self) {
-        let folder = self.state.as_ref().filter(|_| self.url.is_some());
-        let text = folder.and_then(|folder| std::fs::read(folder.join(FILE)).ok());
+        let directory = self.state.as_ref().filter(|_| self.url.is_some());
+        let text = directory.and_then(|directory| std::fs::read(directory.join(FILE)).ok());
         if let Some(read_unix) = text.and_then(|text| serde_json::from_slice(&text).ok()) {
             let age = clock::unix().saturating_sub(Duration::from_secs(read_unix));
             self.log.inherit_delay(age);
@@ -31,7 +31,7 @@ impl Database {
     }
 
     pub(super) async fn save_delay(&self) {
-        let (Some(Some(Folder { path, disk })), Some(_)) = (self.folder.get(), &self.url) else {
+        let (Some(Some(Folder { path, disk })), Some(_)) = (self.directory.get(), &self.url) else {
             return;
         };
         loop {

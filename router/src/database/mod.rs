@@ -141,8 +141,8 @@ pub(crate) struct Database {
     pub rules_error: Mutex<Option<String>>,
     poll: Option<Duration>,
     state: Option<PathBuf>,
-    /// The state folder, if any. It is set only after the pending-delete ledger has locked the folder.
-    folder: OnceLock<Option<Folder>>,
+    /// The state directory, if any. It is set only after the pending-delete ledger has locked the directory.
+    directory: OnceLock<Option<Folder>>,
     survives: Survives,
     room: Arc<Semaphore>,
     orders: mpsc::Sender<Delete>,
@@ -196,7 +196,7 @@ impl Database {
             rules_error: Mutex::default(),
             poll: (!options.disable_reload_configs).then_some(options.config_poll),
             state: options.spool.clone(),
-            folder: OnceLock::new(),
+            directory: OnceLock::new(),
             survives: options.spool_sync.survives(),
             room: Arc::new(Semaphore::new(DELETES_MAX)),
             orders,
@@ -228,14 +228,14 @@ impl Database {
         let Some(Orders { deletes, tables }) = self.ordered.lock().take() else {
             return;
         };
-        let folder = self.folder.get_or_init(|| {
+        let directory = self.directory.get_or_init(|| {
             let (path, disk) = (self.state.clone()?, ledger.state_disk()?.clone());
             Some(Folder { path, disk })
         });
-        let (mut left, mut noted) = match folder {
-            Some(folder) => (
-                self.left_keys(folder).await,
-                Note::read(&folder.path, &folder.disk).await,
+        let (mut left, mut noted) = match directory {
+            Some(directory) => (
+                self.left_keys(directory).await,
+                Note::read(&directory.path, &directory.disk).await,
             ),
             None => Default::default(),
         };
@@ -255,11 +255,15 @@ impl Database {
             let sink = Arc::clone(&self) as _;
             match self.url.clone() {
                 Some(url) if url.kind == Kind::Postgres => {
-                    postgres::Follower::new(sink, url, tls, folder.clone())
+                    postgres::Follower::new(sink, url, tls, directory.clone())
                         .run()
                         .await;
                 }
-                Some(url) => mysql::Follower::new(sink, url, tls, folder.clone()).run().await,
+                Some(url) => {
+                    mysql::Follower::new(sink, url, tls, directory.clone())
+                        .run()
+                        .await
+                }
                 None => {}
             }
         };
@@ -275,7 +279,7 @@ impl Database {
         }
     }
 
-    /// Takes the keys whose second delete a router of an earlier release has left in the state folder.
+    /// Takes the keys whose second delete a router of an earlier release has left in the state directory.
     async fn left_keys(&self, Folder { path, disk }: &Folder) -> Keys {
         let file = path.join("database.keys");
         let wanted = file.clone();
@@ -293,7 +297,7 @@ impl Database {
     }
 
     async fn save_note(&self) {
-        if let Some(Some(Folder { path, disk })) = self.folder.get() {
+        if let Some(Some(Folder { path, disk })) = self.directory.get() {
             self.note.save(path, disk).await;
         }
     }
@@ -471,7 +475,7 @@ impl Database {
         self.positions.iter().for_each(|positions| positions.forget());
         self.missed.lock().push(Arc::clone(&batch));
         self.save_note().await;
-        // If the router stops now, the table is already saved in the state folder, and the next start deletes
+        // If the router stops now, the table is already saved in the state directory, and the next start deletes
         // its keys.
         if self
             .delete_all(table, templates, &batch, Durability::Own)

@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn a_sample_row_has_the_keys_of_its_rules() {
-        let folder = tempfile::TempDir::new().expect("a scratch folder");
-        let path = folder.path().join("rules.toml");
+        let directory = tempfile::TempDir::new().expect("a scratch folder");
+        let path = directory.path().join("rules.toml");
         std::fs::write(
             &path,
             "[[rule]]\ntable = 'public.users'\nkeys = ['user:{id}', 'mail:{mail}']\n",

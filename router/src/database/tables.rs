@@ -2,7 +2,7 @@
 //! queues a pending delete for the table's key patterns twice, `repeat_after` apart, and the ledger carries
 //! both out.
 //!
-//! Until both pending deletes are saved, a file in the state folder lists the table, so that the next start
+//! Until both pending deletes are saved, a file in the state directory lists the table, so that the next start
 //! can finish the work.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,8 +53,8 @@ pub(super) struct Noted(Note, String);
 impl Note {
     /// Reads the tables whose keys an earlier process did not finish deleting. An unreadable file counts as
     /// listing all tables.
-    pub(super) async fn read(folder: &Path, disk: &Disk) -> Vec<String> {
-        let file = folder.join(FILE);
+    pub(super) async fn read(directory: &Path, disk: &Disk) -> Vec<String> {
+        let file = directory.join(FILE);
         let tables = match disk.run(move |files| files.read(&file)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
             read => read.ok().and_then(|text| serde_json::from_slice(&text).ok()),
@@ -75,8 +75,8 @@ impl Note {
         self.0.lock().expects_all = false;
     }
 
-    pub(super) async fn save(&self, folder: &Path, disk: &Disk) {
-        let (note, file) = (self.clone(), folder.join(FILE));
+    pub(super) async fn save(&self, directory: &Path, disk: &Disk) {
+        let (note, file) = (self.clone(), directory.join(FILE));
         let written = disk.run(move |files| {
             let tables = note.0.lock();
             let all = tables.expects_all.then(|| ALL.to_owned());
@@ -183,14 +183,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_table_is_noted_until_its_last_forgetting_ends() {
-        let (folder, disk) = (
+        let (directory, disk) = (
             tempfile::tempdir().expect("a folder"),
             Disk::start().expect("a thread"),
         );
-        let (folder, note) = (folder.path(), Note::default());
+        let (directory, note) = (directory.path(), Note::default());
         let saved = async || {
-            note.save(folder, &disk).await;
-            Note::read(folder, &disk).await
+            note.save(directory, &disk).await;
+            Note::read(directory, &disk).await
         };
         note.expect_all();
         assert_eq!(saved().await, ["*"]);
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(saved().await, ["shop.users"]);
         drop(second);
         assert!(saved().await.is_empty());
-        std::fs::write(folder.join(FILE), "[\"shop").expect("written");
-        assert_eq!(Note::read(folder, &disk).await, ["*"]);
+        std::fs::write(directory.join(FILE), "[\"shop").expect("written");
+        assert_eq!(Note::read(directory, &disk).await, ["*"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics of pending deletes and of the folder that keeps them (--state).
+//! Metrics of pending deletes and of the directory that keeps them (--state).
 
 use invalidation::PendingStatus;
 use servers::clock;

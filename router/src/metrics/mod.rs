@@ -1,4 +1,4 @@
-//! The page /metrics. This folder declares every metric with its description. The names of mcrouter_exporter are
+//! The page /metrics. This directory declares every metric with its description. The names of mcrouter_exporter are
 //! there too, so that its dashboards keep working.
 
 mod by;

@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn sockets_are_told_apart_by_their_kind() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let unix = UnixListener::bind(folder.path().join("s")).expect("bound");
+        let directory = tempfile::tempdir().expect("a folder");
+        let unix = UnixListener::bind(directory.path().join("s")).expect("bound");
         let tcp = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let addr = tcp.local_addr().expect("bound");
         let inherited = take(&[unix.into_raw_fd(), tcp.into_raw_fd()]).expect("two listening sockets");

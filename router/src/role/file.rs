@@ -41,8 +41,8 @@ impl Saved {
     }
 
     /// Without the file, the router asks the others and the servers, as it does with an empty disk.
-    pub(super) fn load(files: &dyn Files, folder: &Path) -> Option<Self> {
-        let path = folder.join(FILE);
+    pub(super) fn load(files: &dyn Files, directory: &Path) -> Option<Self> {
+        let path = directory.join(FILE);
         let read = || -> io::Result<Self> {
             let saved: Self = serde_json::from_slice(&files.read(&path)?)?;
             match saved.format {
@@ -58,8 +58,8 @@ impl Saved {
         saved.ok()
     }
 
-    pub(super) async fn write(&self, disk: &Disk, folder: &Path) -> io::Result<()> {
-        let (path, bytes) = (folder.join(FILE), serde_json::to_vec(self)?);
+    pub(super) async fn write(&self, disk: &Disk, directory: &Path) -> io::Result<()> {
+        let (path, bytes) = (directory.join(FILE), serde_json::to_vec(self)?);
         disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
             .await
     }
@@ -67,8 +67,8 @@ impl Saved {
 
 /// Removes the file of a router that starts with another kind of coordinator, or with none. Its term would be outdated
 /// if the router ever came back.
-pub(crate) fn forget(files: &dyn Files, folder: &Path) {
-    let path = folder.join(FILE);
+pub(crate) fn forget(files: &dyn Files, directory: &Path) {
+    let path = directory.join(FILE);
     if files.read(&path).is_ok() {
         let _is_read_only = files.remove(&path);
     }

@@ -31,8 +31,10 @@ pub(super) fn why_not(obstacle: &Obstacle) -> String {
 impl Role {
     pub(super) async fn save(&self, written: &mut Written) -> io::Result<()> {
         let saved = self.state.lock().saved.clone();
-        if let Some(folder) = (self.setup.folder.as_deref()).filter(|_| written.as_ref() != Some(&saved)) {
-            saved.write(&self.setup.disk, folder).await?;
+        if let Some(directory) =
+            (self.setup.directory.as_deref()).filter(|_| written.as_ref() != Some(&saved))
+        {
+            saved.write(&self.setup.disk, directory).await?;
             let had_store = written
                 .replace(saved.clone())
                 .is_some_and(|before| before.held.is_some());

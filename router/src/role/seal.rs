@@ -49,8 +49,8 @@ mod tests {
 
     #[test]
     fn the_stored_item_opens_and_one_of_a_later_format_does_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let token = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let token = directory.path().join("token");
         std::fs::write(&token, "0123456789abcdef\n").unwrap();
         let seal = Seal(Some(Token::new(&token).unwrap()));
         let stored = include_str!("../../../tests/stored/coordinator-item-1/item");
@@ -66,10 +66,10 @@ mod tests {
 
     #[test]
     fn only_the_same_token_opens_an_unchanged_message() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let [ours, theirs] = ["0123456789abcdef", "fedcba9876543210"].map(|secret| {
-            std::fs::write(folder.path().join(secret), secret).unwrap();
-            Seal(Some(Token::new(&folder.path().join(secret)).unwrap()))
+            std::fs::write(directory.path().join(secret), secret).unwrap();
+            Seal(Some(Token::new(&directory.path().join(secret)).unwrap()))
         });
         let sealed = ours.close(&"10.0.0.1:9311").unwrap();
         assert_eq!(ours.open::<String>(&sealed).as_deref(), Some("10.0.0.1:9311"));

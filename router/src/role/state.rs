@@ -48,7 +48,7 @@ pub(crate) struct Setup {
     /// It holds the role in its turn.
     pub ledger: Weak<Ledger>,
     pub disk: Disk,
-    pub folder: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
 }
 
 impl Setup {
@@ -162,8 +162,8 @@ impl Role {
     /// Reads the state directory. A follower can use its coordinator at once. A router that may have the role must first
     /// [ask the others](Self::run).
     pub(crate) fn open(setup: Setup) -> Arc<Self> {
-        let (option, folder) = (setup.option(), setup.folder.as_deref());
-        let written = folder.and_then(|folder| Saved::load(setup.disk.files(), folder));
+        let (option, directory) = (setup.option(), setup.directory.as_deref());
+        let written = directory.and_then(|directory| Saved::load(setup.disk.files(), directory));
         let earlier = written.clone().filter(|saved| saved.cluster == setup.cluster);
         let order = Order::of(
             earlier.as_ref().map(|saved| &*saved.option),
@@ -178,7 +178,7 @@ impl Role {
             saved = Saved::new(&setup.cluster, &option);
         }
         saved.routers.doubt(clock::unix().as_secs());
-        let table_file = TableFile::new(&setup.disk, folder);
+        let table_file = TableFile::new(&setup.disk, directory);
         // Earlier releases keep a store without a claim.
         let has_store =
             saved.held.is_some() || saved.claim.is_none() && setup.named.is_empty() && order.is_none();

@@ -51,7 +51,7 @@ pub(crate) struct ServerLists {
 
 impl ServerLists {
     pub(crate) fn new(published: Option<PublishedList>, rollout: Duration, router_id: &str) -> Self {
-        // With a state folder, a router does not take its earlier process for another router.
+        // With a state directory, a router does not take its earlier process for another router.
         let drawn = format!("{:04x}", host::random::u64() >> 48);
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self {

@@ -17,7 +17,7 @@ const POLL_EVERY: Duration = Duration::from_secs(4);
 /// The problems of `hearth status` that need an operator, each with the number of its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
-    /// `server_closed`, after a router without a coordinator has lost its folder: restart it empty, then discard.
+    /// `server_closed`, after a router without a coordinator has lost its directory: restart it empty, then discard.
     ServerClosed(usize),
     /// `name_moved` after an abort: stop the old machine.
     ReplacementAborted(usize),

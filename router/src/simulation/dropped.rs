@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::capacity::{Limit, PAGE};
 use super::faults::Faults;
-use super::plan::{Cluster, End, Extra, Folder, Process, ServerKind};
+use super::plan::{Cluster, Directory, End, Extra, Process, ServerKind};
 use super::script::{SECOND, cluster, in_cluster};
 use super::talk::Talk;
 use super::world::World;
@@ -332,7 +332,7 @@ fn a_client_that_closes_at_once_has_its_writes_carried_out_and_gets_its_replies(
             sleep(10 * MS).await;
             let faults = Faults::new(&world);
             faults
-                .restart(Process::Router(0), (End::Orderly, Folder::Same), MS, Dice(0))
+                .restart(Process::Router(0), (End::Orderly, Directory::Same), MS, Dice(0))
                 .await;
             set_links_of_first_router(&world, Link::Open);
             sleep(3 * SECOND).await;

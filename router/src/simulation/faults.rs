@@ -10,7 +10,7 @@ use host::simulation::{Dice, DiskImage, DiskState, Link, Machine, Trap, elapsed}
 use tokio::time::sleep;
 
 use super::impossible::Situation;
-use super::plan::{End, ErrorReply, Extra, FaultProfile, Folder, Process, Request, ServerKind};
+use super::plan::{Directory, End, ErrorReply, Extra, FaultProfile, Process, Request, ServerKind};
 use super::world::{Broken, World};
 use crate::SyncPolicy;
 
@@ -40,8 +40,8 @@ pub(super) struct Faults {
     away: RefCell<BTreeSet<Process>>,
     /// The active faults of each network link. Only the newest one takes effect.
     links: RefCell<BTreeMap<(Process, Process), Vec<Link>>>,
-    /// A copy of each router's disk from before the first event, for restarts with an outdated state folder.
-    older_folders: Vec<DiskImage>,
+    /// A copy of each router's disk from before the first event, for restarts with an outdated state directory.
+    older_directories: Vec<DiskImage>,
     /// Copies of the coordinator's disk, oldest first.
     backups: RefCell<Vec<DiskImage>>,
     /// When the coordinator last ended in order to return with older records, and when it returned.
@@ -71,7 +71,7 @@ impl Faults {
             renamed: RefCell::default(),
             away: RefCell::default(),
             links: RefCell::default(),
-            older_folders: world
+            older_directories: world
                 .routers
                 .iter()
                 .map(|router| router.machine.disk_image())
@@ -164,7 +164,7 @@ impl Faults {
     pub(super) async fn restart(
         &self,
         process: Process,
-        (end, folder): (End, Folder),
+        (end, directory): (End, Directory),
         lasts: Duration,
         mut dice: Dice,
     ) {
@@ -174,7 +174,7 @@ impl Faults {
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
             let had_bad_disk = matches!(process, Process::Router(router) if self.has_bad_disk(router));
-            if matches!((process, folder), (Process::Server(_), Folder::Older)) {
+            if matches!((process, directory), (Process::Server(_), Directory::Older)) {
                 self.snapshot_ended.set(Some(ended));
                 self.note_unseen_snapshot();
             }
@@ -183,28 +183,29 @@ impl Faults {
             match process {
                 Process::Server(server) => {
                     let saved = world.servers[server].saved.borrow();
-                    items = match folder {
-                        Folder::Same => saved.last().filter(|_| has_saved).cloned(),
-                        Folder::Older => saved.get(dice.below(saved.len())).cloned(),
-                        Folder::Empty | Folder::Copied => None,
+                    items = match directory {
+                        Directory::Same => saved.last().filter(|_| has_saved).cloned(),
+                        Directory::Older => saved.get(dice.below(saved.len())).cloned(),
+                        Directory::Empty | Directory::Copied => None,
                     };
                 }
                 Process::Router(router) => {
                     self.router_started.set(Some(elapsed()));
                     self.note_unseen_snapshot();
-                    match folder {
-                        Folder::Same => {}
-                        Folder::Empty => machine.set_disk_image(DiskImage::default()),
-                        Folder::Older => machine.set_disk_image(self.older_folders[router].clone()),
-                        Folder::Copied => {
+                    match directory {
+                        Directory::Same => {}
+                        Directory::Empty => machine.set_disk_image(DiskImage::default()),
+                        Directory::Older => machine.set_disk_image(self.older_directories[router].clone()),
+                        Directory::Copied => {
                             let original = &world.routers[(router + 1) % world.cluster.routers];
                             machine.set_disk_image(original.machine.disk_image());
                         }
                     }
-                    self.has_lost_router
-                        .update(|has_lost| has_lost || matches!(folder, Folder::Empty | Folder::Copied));
+                    self.has_lost_router.update(|has_lost| {
+                        has_lost || matches!(directory, Directory::Empty | Directory::Copied)
+                    });
                     let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
-                    let is_lost = folder != Folder::Same || is_unsynced || had_bad_disk;
+                    let is_lost = directory != Directory::Same || is_unsynced || had_bad_disk;
                     world.routers[router].stopped_at.set(Some(ended));
                     if is_lost || end != End::Orderly {
                         world.routers[router].killed_at.set(Some(ended));
@@ -233,7 +234,7 @@ impl Faults {
                             .note(Situation::ItemsForgotten, ended, elapsed());
                     }
                     if is_lost && is_only_keeper {
-                        let is_restored = folder == Folder::Older && keeper == Some(process);
+                        let is_restored = directory == Directory::Older && keeper == Some(process);
                         let until = elapsed()
                             + if is_restored {
                                 REJOINS_WITHIN
@@ -246,7 +247,7 @@ impl Faults {
                             .note(Situation::StateLost, ended, until);
                     }
                 }
-                Process::Coordinator if folder == Folder::Older => {
+                Process::Coordinator if directory == Directory::Older => {
                     let backups = self.backups.borrow();
                     machine.set_disk_image(backups[dice.below(backups.len())].clone());
                     self.restored.set(Some((ended, elapsed())));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use host::simulation::Dice;
 
 use super::plan::{
-    Coordinator, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Process,
+    Coordinator, Directory, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, OldMachine, Plan, Process,
     ServerKind, Way, What,
 };
 
@@ -81,7 +81,7 @@ impl Plan {
         }
         let has_stranger = self.has(|what| matches!(what, What::WrongName(_) | What::Stranger(_)));
         if is_storm && cluster.coordinator == Coordinator::Separate && !has_stranger && dice.one_in(2) {
-            choices.push(What::Restart(Process::Coordinator, End::Kill, Folder::Older));
+            choices.push(What::Restart(Process::Coordinator, End::Kill, Directory::Older));
         }
         (!choices.is_empty()).then(|| dice.pick(&choices))
     }
@@ -95,23 +95,28 @@ impl Plan {
             without: Some(without),
             way,
         };
-        let restart = |end, folder| What::Restart(Process::Server(server), end, folder);
+        let restart = |end, directory| What::Restart(Process::Server(server), end, directory);
         let is_storm = cluster.profile == FaultProfile::Storm;
         let mut scenarios = Vec::new();
         if is_storm && cluster.server_kind == ServerKind::SavingNode && cluster.keeper().is_some() {
             // A router is away while a server saves newer items, and returns with an older snapshot.
-            let away = What::Restart(Process::Router(cluster.routers - 1), End::Orderly, Folder::Empty);
-            let [warm, older] = [Folder::Same, Folder::Older].map(|folder| restart(End::Orderly, folder));
+            let away = What::Restart(
+                Process::Router(cluster.routers - 1),
+                End::Orderly,
+                Directory::Empty,
+            );
+            let [warm, older] =
+                [Directory::Same, Directory::Older].map(|directory| restart(End::Orderly, directory));
             if cluster.coordinator == Coordinator::Separate {
                 scenarios.push(vec![(0, 100, warm), (2500, 1000, older), (2600, 500, away)]);
             }
             scenarios.push(vec![
-                (0, 100, restart(End::Kill, Folder::Empty)),
+                (0, 100, restart(End::Kill, Directory::Empty)),
                 (2000, 100, warm),
             ]);
         }
         if is_storm && cluster.coordinator == Coordinator::Separate && cluster.has_changes() {
-            let restore = What::Restart(Process::Coordinator, End::Kill, Folder::Older);
+            let restore = What::Restart(Process::Coordinator, End::Kill, Directory::Older);
             scenarios.push(vec![
                 (0, 0, list(server, Way::ApiWithForce)),
                 (2000, 1000, restore),
@@ -157,7 +162,9 @@ impl Plan {
         self.cluster.extra != Extra::Ejection
             && !self.has(|what| match what {
                 What::Restart(Process::Server(_), ..) => false,
-                What::Restart(_, end, folder) => *folder != Folder::Same || *end == End::PowerFailure,
+                What::Restart(_, end, directory) => {
+                    *directory != Directory::Same || *end == End::PowerFailure
+                }
                 What::List { .. }
                 | What::Copies(..)
                 | What::Abort(_)
@@ -172,7 +179,7 @@ impl Plan {
     /// Whether each server keeps its address, and starts empty or with the items that it saved last.
     pub(super) fn has_only_trusted_contents(&self) -> bool {
         !self.has(|what| match what {
-            What::Restart(_, _, folder) => matches!(folder, Folder::Older | Folder::Copied),
+            What::Restart(_, _, directory) => matches!(directory, Directory::Older | Directory::Copied),
             What::MoveName(..) | What::SwapNames(_) | What::SwapMachines(_) | What::NewAddresses => true,
             _ => false,
         })

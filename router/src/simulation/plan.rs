@@ -140,7 +140,7 @@ pub(super) enum End {
 
 /// The saved state that a process finds on disk when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Folder {
+pub(super) enum Directory {
     Same,
     Empty,
     /// The process restarts with an outdated copy of its saved state.
@@ -197,7 +197,7 @@ pub(super) enum ErrorReply {
 pub(super) enum What {
     /// This server answers with errors.
     Errors(usize, ErrorReply),
-    Restart(Process, End, Folder),
+    Restart(Process, End, Directory),
     Pause(Process),
     Disk(usize, DiskState),
     /// Clients that only read ask for so many times the capacity of the servers.
@@ -463,16 +463,18 @@ impl Cluster {
             _ => What::Restart(
                 process,
                 dice.pick(&[End::Orderly, crash, End::PowerFailure]),
-                Folder::Same,
+                Directory::Same,
             ),
         };
         Some(match (self.profile, dice.below(20)) {
-            (FaultProfile::Calm, 0..3) => What::Restart(Process::Router(router), End::Orderly, Folder::Same),
+            (FaultProfile::Calm, 0..3) => {
+                What::Restart(Process::Router(router), End::Orderly, Directory::Same)
+            }
             (FaultProfile::Calm, 3..5) => What::Routes(Edit::Harmless),
             (FaultProfile::Calm | FaultProfile::Rolling | FaultProfile::Spike | FaultProfile::Popular, _)
             | (FaultProfile::Bumpy, 0..10) => self.draw_list(dice),
             (FaultProfile::Stalls | FaultProfile::Slow, _) => What::Stall(server),
-            (FaultProfile::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Folder::Same),
+            (FaultProfile::Bumpy, 10..14) => What::Restart(Process::Router(router), crash, Directory::Same),
             (FaultProfile::Bumpy, _) => What::Cut(router, server, Direction::ToClient, 1 + dice.below(600)),
             (FaultProfile::SickRouter(sick), 0..7) => outage(dice, Process::Router(sick)),
             (FaultProfile::SickRouter(sick), _) => self.draw_network_fault(dice, sick),
@@ -485,14 +487,14 @@ impl Cluster {
             (FaultProfile::ServerAway, _) => What::Restart(
                 Process::Router(router),
                 dice.pick(&[End::Orderly, crash]),
-                Folder::Same,
+                Directory::Same,
             ),
             (FaultProfile::Storm, 0..3) => match outage(dice, server) {
-                What::Restart(_, end, _) => What::Restart(server, end, Self::draw_folder(dice, 2)),
+                What::Restart(_, end, _) => What::Restart(server, end, Self::draw_directory(dice, 2)),
                 other => other,
             },
             (FaultProfile::Storm, 3..6) => match outage(dice, Process::Router(router)) {
-                What::Restart(router, end, _) => What::Restart(router, end, Self::draw_folder(dice, 6)),
+                What::Restart(router, end, _) => What::Restart(router, end, Self::draw_directory(dice, 6)),
                 other => other,
             },
             (FaultProfile::Storm, 6..8) if self.coordinator == Coordinator::Separate => {
@@ -517,10 +519,10 @@ impl Cluster {
         })
     }
 
-    fn draw_folder(dice: &mut Dice, other_one_in: usize) -> Folder {
+    fn draw_directory(dice: &mut Dice, other_one_in: usize) -> Directory {
         match dice.one_in(other_one_in) {
-            true => dice.pick(&[Folder::Empty, Folder::Older]),
-            false => Folder::Same,
+            true => dice.pick(&[Directory::Empty, Directory::Older]),
+            false => Directory::Same,
         }
     }
 

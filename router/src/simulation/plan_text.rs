@@ -11,8 +11,8 @@ use std::time::Duration;
 use host::simulation::{Direction, DiskState, Link};
 
 use super::plan::{
-    Cluster, Coordinator, Edit, End, ErrorReply, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool,
-    Process, Request, ServerKind, Stores, Way, What,
+    Cluster, Coordinator, Directory, Edit, End, ErrorReply, Event, Extra, FaultProfile, OldMachine, Plan,
+    Pool, Process, Request, ServerKind, Stores, Way, What,
 };
 use crate::{OnPartition, SyncPolicy};
 
@@ -171,7 +171,7 @@ enums! {
     SyncPolicy: Off, Each;
     Process: Router(usize), Server(usize), Coordinator;
     End: Orderly, Kill, KillAfter(usize), PowerFailure;
-    Folder: Same, Empty, Older, Copied;
+    Directory: Same, Empty, Older, Copied;
     DiskState: Fine, Slow(Duration), Full;
     Link: Open, Slow(Duration), Holds, Refuses;
     Direction: ToServer, ToClient;
@@ -181,7 +181,7 @@ enums! {
     Stores: Awaited, NoReply;
     OldMachine: Runs, IsLostBy(usize), Ends, HandsOver;
     ErrorReply: Unauthenticated, Error, ClientError, ErrorForWrites, ClientErrorForWrites;
-    What: Errors(usize, ErrorReply), Restart(Process, End, Folder), Pause(Process), Disk(usize, DiskState), Spike { times },
+    What: Errors(usize, ErrorReply), Restart(Process, End, Directory), Pause(Process), Disk(usize, DiskState), Spike { times },
         StoringSpike { times, stores, meets_change }, ShareKeys, Stall(Process),
         SlowReplies { server, least_ms, most_ms },
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),

@@ -7,7 +7,7 @@ use host::simulation::{Direction, DiskState, Link};
 
 use super::impossible::Situation;
 use super::plan::{
-    Cluster, Coordinator, Edit, End, Event, Extra, FaultProfile, Folder, OldMachine, Plan, Pool, Process,
+    Cluster, Coordinator, Directory, Edit, End, Event, Extra, FaultProfile, OldMachine, Plan, Pool, Process,
     Request, ServerKind, Way, What,
 };
 use super::runner::{Runner, TRIES};
@@ -88,7 +88,7 @@ const fn list(without: Option<usize>) -> What {
 }
 
 const fn restart(router: usize) -> What {
-    What::Restart(Process::Router(router), End::Orderly, Folder::Same)
+    What::Restart(Process::Router(router), End::Orderly, Directory::Same)
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_router_that_has_restarted_notices_a_snapshot() {
         server_kind: ServerKind::SavingNode,
         ..cluster(FaultProfile::Storm, 1)
     };
-    let snapshot = What::Restart(Process::Server(0), End::Kill, Folder::Older);
+    let snapshot = What::Restart(Process::Server(0), End::Kill, Directory::Older);
     keeps_the_promises(cluster, &[(2000, 1000, snapshot), (2100, 100, restart(0))]);
 }
 
@@ -195,7 +195,7 @@ fn a_router_that_has_restarted_notices_a_snapshot() {
 #[ignore = "slow without optimisation"]
 fn a_router_that_is_replaced_during_a_switch_of_routes_holds_up_nothing() {
     for router in 0..2 {
-        let replaced = What::Restart(Process::Router(router), End::Kill, Folder::Empty);
+        let replaced = What::Restart(Process::Router(router), End::Kill, Directory::Empty);
         let switch = What::Routes(Edit::OtherKindOfPool);
         keeps_the_promises(
             cluster(FaultProfile::Storm, 2),
@@ -211,7 +211,7 @@ fn an_invalidation_counts_also_if_no_copy_can_be_found() {
         copies: 2,
         ..cluster(FaultProfile::Storm, 1)
     };
-    let empty = What::Restart(Process::Server(1), End::Kill, Folder::Empty);
+    let empty = What::Restart(Process::Server(1), End::Kill, Directory::Empty);
     let away = |server| What::Isolate(Process::Server(server), Link::Refuses);
     keeps_the_promises(
         cluster,
@@ -352,7 +352,7 @@ fn a_server_that_is_down_before_a_router_has_its_records_is_cleaned_when_it_retu
         (
             1,
             10,
-            What::Restart(Process::Router(0), End::Orderly, Folder::Empty),
+            What::Restart(Process::Router(0), End::Orderly, Directory::Empty),
         ),
     ];
     keeps_the_promises(cluster, &events);
@@ -386,12 +386,12 @@ fn a_router_without_records_that_gets_new_routes_holds_up_nothing() {
         (
             0,
             1400,
-            What::Restart(Process::Router(0), End::Kill, Folder::Empty),
+            What::Restart(Process::Router(0), End::Kill, Directory::Empty),
         ),
         (
             700,
             100,
-            What::Restart(Process::Router(1), End::Kill, Folder::Same),
+            What::Restart(Process::Router(1), End::Kill, Directory::Same),
         ),
         (3000, 0, What::Routes(Edit::OtherKindOfPool)),
     ];
@@ -412,7 +412,7 @@ fn changes_go_on_after_the_coordinator_has_returned_with_older_records() {
         (
             3000,
             200,
-            What::Restart(Process::Router(0), End::Orderly, Folder::Older),
+            What::Restart(Process::Router(0), End::Orderly, Directory::Older),
         ),
         (5000, 0, list(Some(2))),
     ];
@@ -432,7 +432,7 @@ fn a_coordinating_router_that_starts_empty_and_cut_off_acknowledges_no_delete() 
         (
             10,
             40,
-            What::Restart(Process::Router(0), End::Kill, Folder::Empty),
+            What::Restart(Process::Router(0), End::Kill, Directory::Empty),
         ),
     ];
     keeps_the_promises(cluster, &events);
@@ -466,7 +466,7 @@ fn a_router_that_missed_a_switch_of_routes_follows_it_after_an_outage_of_the_coo
         (
             4000,
             1000,
-            What::Restart(Process::Router(0), End::Orderly, Folder::Older),
+            What::Restart(Process::Router(0), End::Orderly, Directory::Older),
         ),
         (4500, 12_000, What::Pause(Process::Coordinator)),
     ];
@@ -509,7 +509,7 @@ fn writes_stay_fast_while_a_replica_is_away_and_a_router_is_dead() {
         router_dead_after: Duration::from_secs(60),
         ..cluster(FaultProfile::ReplicaAway, 2)
     };
-    let dies = What::Restart(Process::Router(1), End::Kill, Folder::Same);
+    let dies = What::Restart(Process::Router(1), End::Kill, Directory::Same);
     let away = What::Isolate(Process::Server(0), Link::Refuses);
     keeps_the_promises(cluster, &[(0, 18_000, dies), (6500, 11_000, away)]);
 }
@@ -521,8 +521,8 @@ fn dead_servers_can_be_replaced_after_the_coordinator_has_returned_with_their_ad
         coordinator: Coordinator::FirstRouter,
         ..cluster(FaultProfile::Storm, 2)
     };
-    let restored = What::Restart(Process::Router(0), End::Kill, Folder::Older);
-    let restarts = What::Restart(Process::Router(1), End::Kill, Folder::Same);
+    let restored = What::Restart(Process::Router(0), End::Kill, Directory::Older);
+    let restarts = What::Restart(Process::Router(1), End::Kill, Directory::Same);
     let events = [
         (0, 0, What::NewAddresses),
         (1800, 10_000, restored),
@@ -612,7 +612,7 @@ fn a_router_that_was_cut_off_takes_the_routes_of_one_that_has_started_meanwhile(
         (
             0,
             7700,
-            What::Restart(Process::Router(1), End::Kill, Folder::Empty),
+            What::Restart(Process::Router(1), End::Kill, Directory::Empty),
         ),
         (100, 2000, What::Routes(Edit::OtherKindOfPool)),
         (150, 10_000, What::Isolate(Process::Router(0), Link::Holds)),
@@ -650,7 +650,7 @@ fn a_restored_coordinator_does_not_serve_by_routes_that_a_cut_off_router_has_lef
         (
             1000,
             500,
-            What::Restart(Process::Router(0), End::Kill, Folder::Older),
+            What::Restart(Process::Router(0), End::Kill, Directory::Older),
         ),
         (
             1200,
@@ -717,7 +717,7 @@ fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
         latency_max_ms: 0,
         ..cluster(FaultProfile::Storm, 2)
     };
-    let restored = What::Restart(Process::Router(0), End::PowerFailure, Folder::Older);
+    let restored = What::Restart(Process::Router(0), End::PowerFailure, Directory::Older);
     let (router, without, way) = (0, Some(3), Way::File);
     let events = [
         (0, 0, list(Some(1))),
@@ -741,7 +741,7 @@ fn a_router_without_its_coordinator_learns_what_a_dead_router_has_announced_only
         (
             30,
             300,
-            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+            What::Restart(Process::Router(0), End::PowerFailure, Directory::Older),
         ),
         (
             200,
@@ -766,7 +766,7 @@ fn a_restored_coordinator_serves_only_after_its_own_switch_of_routes() {
         (
             1000,
             500,
-            What::Restart(Process::Router(0), End::Kill, Folder::Older),
+            What::Restart(Process::Router(0), End::Kill, Directory::Older),
         ),
         (1200, 4500, cut),
         (
@@ -819,12 +819,12 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
         (
             500,
             2900,
-            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+            What::Restart(Process::Router(0), End::PowerFailure, Directory::Older),
         ),
         (
             2970,
             1200,
-            What::Restart(Process::Server(1), End::Orderly, Folder::Same),
+            What::Restart(Process::Server(1), End::Orderly, Directory::Same),
         ),
     ];
     keeps_the_promises_with([0], cluster, &events);
@@ -1103,7 +1103,7 @@ fn a_leaving_server_with_a_tag_is_watched_without_a_busy_loop() {
         without: Some(server),
         way,
     };
-    let restart = |end| What::Restart(Process::Router(0), end, Folder::Same);
+    let restart = |end| What::Restart(Process::Router(0), end, Directory::Same);
     let events = [
         (3367, 2030, restart(End::PowerFailure)),
         (3415, 1204, without(3, Way::ApiTwice)),
@@ -1207,13 +1207,13 @@ fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
         (
             197,
             61,
-            What::Restart(Process::Server(2), End::Kill, Folder::Same),
+            What::Restart(Process::Server(2), End::Kill, Directory::Same),
         ),
         (197, 693, What::Routes(Edit::OtherKindOfPool)),
         (
             2368,
             17_994,
-            What::Restart(Process::Coordinator, End::Kill, Folder::Older),
+            What::Restart(Process::Coordinator, End::Kill, Directory::Older),
         ),
         (
             2552,
@@ -1235,12 +1235,12 @@ fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
         (
             3521,
             3747,
-            What::Restart(Process::Router(0), End::Orderly, Folder::Same),
+            What::Restart(Process::Router(0), End::Orderly, Directory::Same),
         ),
         (
             3972,
             10_977,
-            What::Restart(Process::Coordinator, End::Kill, Folder::Older),
+            What::Restart(Process::Coordinator, End::Kill, Directory::Older),
         ),
         (
             4839,
@@ -1304,12 +1304,12 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
         (
             2872,
             3779,
-            What::Restart(Process::Router(1), End::Orderly, Folder::Same),
+            What::Restart(Process::Router(1), End::Orderly, Directory::Same),
         ),
         (
             2970,
             176,
-            What::Restart(Process::Router(0), End::PowerFailure, Folder::Older),
+            What::Restart(Process::Router(0), End::PowerFailure, Directory::Older),
         ),
     ];
     keeps_the_promises_with([23_010_456], cluster, &events);
@@ -1471,7 +1471,7 @@ fn routes_change_on_a_slow_disk_while_no_server_answers() {
         (
             3233,
             1167,
-            What::Restart(Process::Server(3), End::Orderly, Folder::Same),
+            What::Restart(Process::Server(3), End::Orderly, Directory::Same),
         ),
         (
             3235,
@@ -1526,7 +1526,7 @@ fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
         (
             3983,
             120,
-            What::Restart(Process::Router(0), End::Kill, Folder::Same),
+            What::Restart(Process::Router(0), End::Kill, Directory::Same),
         ),
     ];
     keeps_the_promises_with([31_100_416, 0, 1, 2], cluster, &events);

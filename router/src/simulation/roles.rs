@@ -7,7 +7,7 @@ use std::time::Duration;
 use host::simulation::{Dice, Link};
 
 use super::layouts::FIRST_SEED;
-use super::plan::{Coordinator, EVENTS_MS, End, Event, Extra, FaultProfile, Folder, Plan, Process, What};
+use super::plan::{Coordinator, Directory, EVENTS_MS, End, Event, Extra, FaultProfile, Plan, Process, What};
 use crate::OnPartition;
 
 impl Plan {
@@ -50,7 +50,7 @@ impl Plan {
             (FaultProfile::Storm, 1) => vec![(
                 now,
                 lasts,
-                What::Restart(Process::Router(router), End::Kill, Folder::Copied),
+                What::Restart(Process::Router(router), End::Kill, Directory::Copied),
             )],
             (FaultProfile::Storm, 2) => vec![
                 (now, lasts, What::Isolate(Process::Router(0), link)),
@@ -77,19 +77,23 @@ impl Plan {
         let (mut events, mut at, mut coordinator) = (Vec::new(), Duration::ZERO, 0);
         for _ in 0..=dice.below(2) {
             let lost = dice.pick(&[coordinator, coordinator, (coordinator + 1) % cluster.routers]);
-            let folder = dice.pick(&[
-                Folder::Empty,
-                Folder::Empty,
-                Folder::Older,
-                Folder::Copied,
-                Folder::Same,
+            let directory = dice.pick(&[
+                Directory::Empty,
+                Directory::Empty,
+                Directory::Older,
+                Directory::Copied,
+                Directory::Same,
             ]);
             let lasts = Duration::from_millis(dice.pick(&[100, 2000, 8000]));
             if dice.one_in(2) {
                 events.push((at, Duration::ZERO, cluster.draw_list(dice)));
                 at += Duration::from_millis(dice.pick(&[0, 5, 20, 300, 3000]));
             }
-            events.push((at, lasts, What::Restart(Process::Router(lost), End::Kill, folder)));
+            events.push((
+                at,
+                lasts,
+                What::Restart(Process::Router(lost), End::Kill, directory),
+            ));
             if dice.one_in(2) {
                 coordinator = (lost + 1) % cluster.routers;
                 let (router, force) = (coordinator, true);

@@ -36,7 +36,7 @@ pub(super) const PORT: u16 = 11211;
 pub(super) const CHECKED_PREFIX: &str = "any:";
 pub(super) const POOL: &str = "main";
 pub(super) const SECOND_POOL: &str = "second";
-/// No real folder can have this path, so code that bypasses the simulated disk fails.
+/// No real directory can have this path, so code that bypasses the simulated disk fails.
 pub(super) const STATE: &str = "/dev/null/state";
 pub(super) const NEAR_CACHE_TTL: Duration = Duration::from_secs(1);
 

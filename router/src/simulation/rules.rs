@@ -7,7 +7,7 @@ use std::time::Duration;
 use host::Rule;
 use host::simulation::Link;
 
-use super::plan::{Edit, Event, Extra, FaultProfile, Folder, Plan, Process, Request, ServerKind, What};
+use super::plan::{Directory, Edit, Event, Extra, FaultProfile, Plan, Process, Request, ServerKind, What};
 
 type CanMatter = fn(&Plan) -> bool;
 
@@ -115,7 +115,7 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
     (Rule::RecordsNeverGoBack, |plan| {
         has(plan, lists)
             && has(plan, |what| {
-                matches!(what, What::Restart(Process::Coordinator, _, Folder::Older))
+                matches!(what, What::Restart(Process::Coordinator, _, Directory::Older))
             })
     }),
     (Rule::WritesWaitForEarlierGets, |plan| {
@@ -179,7 +179,7 @@ fn overlap(plan: &Plan, outer: Kind, inner: Kind) -> bool {
 }
 
 fn restores_snapshot(what: &What) -> bool {
-    matches!(what, What::Restart(Process::Server(_), _, Folder::Older))
+    matches!(what, What::Restart(Process::Server(_), _, Directory::Older))
 }
 
 fn restarts_router(what: &What) -> bool {

@@ -14,8 +14,8 @@ pub(super) fn read(file: &Path) -> Plan {
 }
 
 fn saved_files() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/simulation/plans");
-    let entries = fs::read_dir(folder).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/simulation/plans");
+    let entries = fs::read_dir(directory).unwrap();
     let mut files = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
     files.sort();
     files

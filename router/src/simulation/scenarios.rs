@@ -6,8 +6,8 @@ use std::time::Duration;
 use host::simulation::{Dice, Link};
 
 use super::plan::{
-    Cluster, Coordinator, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, Folder, Plan, Process, Request,
-    ServerKind, Way, What,
+    Cluster, Coordinator, Directory, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, Plan, Process,
+    Request, ServerKind, Way, What,
 };
 
 const FIRST_EVENT_WITHIN: Duration = Duration::from_millis(300);
@@ -73,7 +73,7 @@ fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
     let away = |process| What::Isolate(process, link);
     let cut = |router, peer| What::Links(router, peer, link, link);
     let end = dice.pick(&[End::Orderly, End::Kill]);
-    let restart = What::Restart(Process::Router(router), end, Folder::Same);
+    let restart = What::Restart(Process::Router(router), end, Directory::Same);
     let (profile, is_storm) = (cluster.profile, cluster.profile == FaultProfile::Storm);
     let moves_keys = cluster.has_changes();
     let keeper = cluster
@@ -145,10 +145,10 @@ fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
             (2600, 0, late),
         ]);
     }
-    // A router restarts with an empty state folder and an outdated server list, and cannot reach the
+    // A router restarts with an empty state directory and an outdated server list, and cannot reach the
     // coordinator.
     if let Some(keeper) = keeper.filter(|_| is_storm && moves_keys && other != router) {
-        let anew = What::Restart(Process::Router(router), end, Folder::Empty);
+        let anew = What::Restart(Process::Router(router), end, Directory::Empty);
         scenarios.push(vec![
             (0, 0, leaves),
             (700, 3000, cut(router, keeper)),

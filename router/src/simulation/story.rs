@@ -21,7 +21,7 @@ use super::impossible::Situation;
 use super::load;
 use super::operator::{AT_ONCE, Operator};
 use super::plan::{
-    Edit, End, Event, Extra, FaultProfile, Folder, Plan, Process, Request, ServerKind, Way, What,
+    Directory, Edit, End, Event, Extra, FaultProfile, Plan, Process, Request, ServerKind, Way, What,
 };
 use super::world::{Broken, World};
 use crate::route::tree::explain;
@@ -372,14 +372,15 @@ impl Story {
                 .connections_to(world.machine(peer))
         };
         match what {
-            What::Restart(process, end, folder) => {
-                // A pending server list request may be lost if its router crashes or loses its state folder.
+            What::Restart(process, end, directory) => {
+                // A pending server list request may be lost if its router crashes or loses its state directory.
                 let may_forget = matches!(process, Process::Router(router)
-                    if (end, folder) != (End::Orderly, Folder::Same) || faults.has_bad_disk(router));
+                    if (end, directory) != (End::Orderly, Directory::Same) || faults.has_bad_disk(router));
                 // So may one that only the coordinator had, if it returns from a backup.
-                let may_forget = may_forget || (process, folder) == (Process::Coordinator, Folder::Older);
+                let may_forget =
+                    may_forget || (process, directory) == (Process::Coordinator, Directory::Older);
                 may_forget.then(|| operator.doubt());
-                faults.restart(process, (end, folder), lasts, Dice(seed)).await;
+                faults.restart(process, (end, directory), lasts, Dice(seed)).await;
                 may_forget.then(|| operator.doubt());
             }
             What::Errors(server, reply) => faults.answer_with_errors(server, reply, lasts).await,
@@ -448,7 +449,7 @@ impl Story {
                 eventually(world, Broken::NoRest, REST_MAX, rests).await;
                 let server = Process::Server(server);
                 faults
-                    .restart(server, (end, Folder::Empty), lasts, Dice(seed))
+                    .restart(server, (end, Directory::Empty), lasts, Dice(seed))
                     .await;
                 sleep(NOTICE_MAX).await;
             }

@@ -39,11 +39,11 @@ pub(super) fn seeds_or(default: Range<u64>) -> Range<u64> {
     }
 }
 
-/// Runs the plan of a seed. If it fails, prints it, and saves it in the folder `SAVE_TO`.
+/// Runs the plan of a seed. If it fails, prints it, and saves it in the directory `SAVE_TO`.
 fn try_seed(runner: &Runner, seed: u64) -> Verdict {
-    let (plan, folder) = (Plan::of(seed), env::var_os("SAVE_TO"));
+    let (plan, directory) = (Plan::of(seed), env::var_os("SAVE_TO"));
     let (verdict, is_single) = (runner.run(&plan), seeds().count() == 1);
-    let shrinks = (is_single || folder.is_some()) && env::var_os("WHOLE_PLAN").is_none();
+    let shrinks = (is_single || directory.is_some()) && env::var_os("WHOLE_PLAN").is_none();
     let promise = verdict.broken.keys().next().copied();
     let plan = match promise.filter(|_| shrinks) {
         Some(promise) => runner.shrink(plan, promise),
@@ -55,8 +55,8 @@ fn try_seed(runner: &Runner, seed: u64) -> Verdict {
     if promise.is_some() {
         let text = report(&plan, &runner.run(&plan));
         println!("{text}");
-        if let Some(folder) = folder {
-            fs::write(Path::new(&folder).join(format!("{seed}.txt")), text).unwrap();
+        if let Some(directory) = directory {
+            fs::write(Path::new(&directory).join(format!("{seed}.txt")), text).unwrap();
         }
     }
     verdict

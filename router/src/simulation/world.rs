@@ -97,7 +97,7 @@ pub(super) struct World {
     pub is_over: Cell<bool>,
     /// The machines that still run after the name of their server has moved away.
     pub left_machines: RefCell<Vec<(usize, Machine)>>,
-    /// Whether a router without a coordinator has lost the folder that its stale flags belong to.
+    /// Whether a router without a coordinator has lost the directory that its stale flags belong to.
     pub has_lost_flags: Cell<bool>,
     /// Whether the name of a server has led to the machine of another one.
     pub has_swapped_names: Cell<bool>,

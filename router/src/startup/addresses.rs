@@ -51,10 +51,10 @@ pub(super) fn home(options: &Options, config: &Config, host: &str) -> String {
         Some(ip) => Some(ip),
         None => routed_ip(config).filter(|ip| !ip.is_loopback()).or(named),
     };
-    let folder = options
+    let directory = options
         .spool
         .as_ref()
-        .and_then(|folder| std::path::absolute(folder).ok());
+        .and_then(|directory| std::path::absolute(directory).ok());
     let ip = ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-    format!("{host}\n{ip}\n{}\n", folder.unwrap_or_default().display())
+    format!("{host}\n{ip}\n{}\n", directory.unwrap_or_default().display())
 }

@@ -34,7 +34,7 @@ use crate::settings::Settings;
 use crate::shared::{ChangeStatus, ConfigStatus, Shared};
 use crate::worker::common::Common;
 
-/// A router whose options and configuration are valid. It has not touched its state folder yet.
+/// A router whose options and configuration are valid. It has not touched its state directory yet.
 pub(crate) struct Checked {
     pub settings: Arc<Settings>,
     /// The client of etcd, if that is the coordinator.
@@ -87,7 +87,7 @@ impl Checked {
         })
     }
 
-    /// Builds the router's components from the saved state in the state folder, which `ledger` has locked.
+    /// Builds the router's components from the saved state in the state directory, which `ledger` has locked.
     pub(crate) fn assemble(
         self,
         options: &Options,
@@ -100,8 +100,8 @@ impl Checked {
         control_settings: control::Settings,
     ) -> Result<Assembled, StartError> {
         let saved = Saved::load(disk.files(), options.spool.as_deref());
-        if let (None, Some(folder)) = (&role, &options.spool) {
-            role::forget(disk.files(), folder);
+        if let (None, Some(directory)) = (&role, &options.spool) {
+            role::forget(disk.files(), directory);
         }
         let membership = coordinator.clone().map(|store| Membership {
             store,
@@ -155,7 +155,7 @@ impl Checked {
             settings: control_settings,
             store: coordinator.unwrap_or_else(|| Arc::new(Own::open(None))),
             disk,
-            folder: options.spool.clone(),
+            directory: options.spool.clone(),
         };
         Ok(Assembled {
             driver: Driver::new(Arc::clone(&shared), place, saved)?,
@@ -174,7 +174,7 @@ pub(crate) fn control_settings(
     name: String,
     addresses: Addresses,
 ) -> control::Settings {
-    // Without a state folder, the router gets a new ID at each start.
+    // Without a state directory, the router gets a new ID at each start.
     let router = match ledger.router_id.as_str() {
         "" => format!("{:016x}-", host::random::u64()),
         kept => format!("{kept}-"),

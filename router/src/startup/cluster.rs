@@ -118,7 +118,7 @@ pub(crate) fn among_routers(
         ledger: Arc::downgrade(ledger),
         // With a thread of their own, the records do not wait for the pending deletes.
         disk: Disk::start().map_err(StartError::Thread)?,
-        folder: options.spool.clone(),
+        directory: options.spool.clone(),
     });
     set_bulletin(ledger, Arc::clone(&role) as _);
     Ok(Coordination {

@@ -69,7 +69,7 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
     })
 }
 
-/// The last valid configuration from the state folder, for a start with an invalid file.
+/// The last valid configuration from the state directory, for a start with an invalid file.
 fn last_good(
     options: &Options,
     disk: &Disk,

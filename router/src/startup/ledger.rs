@@ -14,8 +14,8 @@ use super::running::{LedgerThread, Vital};
 use crate::args::{Coordinator, Options};
 use crate::role::Role;
 
-/// Opens the ledger of pending deletes. With a state folder, it locks the folder and loads the saved entries.
-/// In a cluster, a folder that comes from another `home` gets a new router id.
+/// Opens the ledger of pending deletes. With a state directory, it locks the directory and loads the saved entries.
+/// In a cluster, a directory that comes from another `home` gets a new router id.
 pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Result<Arc<Ledger>, StartError> {
     let limits = BacklogConfig {
         limit_bytes: options.spool_limit as u64,

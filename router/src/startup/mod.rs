@@ -162,7 +162,7 @@ pub(crate) fn start(
     })
 }
 
-/// In a takeover, asks the old router to drain. Returns how long to wait for it to release the state folder
+/// In a takeover, asks the old router to drain. Returns how long to wait for it to release the state directory
 /// and the admin port.
 fn leave_of_predecessor(options: &Options, access: &Access) -> Result<Duration, StartError> {
     let Some(predecessor) = &options.take_over else {

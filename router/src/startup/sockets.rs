@@ -12,7 +12,7 @@ use crate::args::Options;
 use crate::net::inherited;
 use crate::worker::listener::{self, Listeners, Place};
 
-/// File descriptors reserved for logs, listeners, the state folder and the admin server.
+/// File descriptors reserved for logs, listeners, the state directory and the admin server.
 const OTHER_FILES: u64 = 128;
 
 /// The client limit, given the requested limit `asked` and the open file limit `files`. A quarter is reserved

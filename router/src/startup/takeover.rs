@@ -2,7 +2,7 @@
 //!
 //! The new router first lets the old one wait for its lock holders, while that one still gets all clients. It then
 //! binds the same ports (`SO_REUSEPORT`), asks the old one to drain, and waits for the
-//! state folder and the admin port, which only one router can hold. New clients wait in its accept queue
+//! state directory and the admin port, which only one router can hold. New clients wait in its accept queue
 //! meanwhile. The old router answers its open requests and exits.
 
 use std::time::Duration;

@@ -46,7 +46,7 @@ pub(crate) fn check(options: &Options) -> Result<Checked, String> {
     })
 }
 
-/// Checks the files, addresses and folders that startup needs, without disturbing a running router.
+/// Checks the files, addresses and directories that startup needs, without disturbing a running router.
 fn check_places(options: &Options) -> Result<(), String> {
     for (flag, file) in [
         ("--admin-token", &options.admin_token),
@@ -82,16 +82,17 @@ fn check_places(options: &Options) -> Result<(), String> {
     if let Some((host, _)) = options.admin.as_deref().and_then(|admin| admin.rsplit_once(':')) {
         listens("--admin", host)?;
     }
-    let folders = [
+    let directories = [
         ("--state", options.spool.as_deref()),
         (
             "--unix-socket",
             options.unix_socket.as_deref().and_then(Path::parent),
         ),
     ];
-    for (flag, folder) in folders {
-        // A missing folder will be created, so check its nearest existing ancestor.
-        let there = folder.and_then(|folder| folder.ancestors().find(|folder| folder.exists()));
+    for (flag, directory) in directories {
+        // A missing directory will be created, so check its nearest existing ancestor.
+        let there =
+            directory.and_then(|directory| directory.ancestors().find(|directory| directory.exists()));
         if let Some(there) = there {
             writable(there).map_err(|error| format!("{flag}: {}: {error}", there.display()))?;
         }
@@ -100,8 +101,8 @@ fn check_places(options: &Options) -> Result<(), String> {
 }
 
 /// Checks that `folder` is writable by creating and removing a file.
-fn writable(folder: &Path) -> std::io::Result<()> {
-    let probe = folder.join(format!(".check-config-{}", std::process::id()));
+fn writable(directory: &Path) -> std::io::Result<()> {
+    let probe = directory.join(format!(".check-config-{}", std::process::id()));
     std::fs::File::create(&probe)?;
     std::fs::remove_file(&probe)
 }

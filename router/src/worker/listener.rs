@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn a_unix_socket_replaces_what_was_left_behind_and_nothing_else() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("router.sock");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("router.sock");
         let first = unix(&path, 0o700, Place::Free).expect("bound");
         assert!(unix(&path, 0o700, Place::Free).is_err(), "somebody listens there");
         drop(first);

@@ -12,7 +12,7 @@ const KEYS: usize = 100;
 struct Following {
     router: router::embedded::Handle,
     admin: SocketAddr,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Following {
@@ -21,8 +21,8 @@ impl Following {
     }
 
     fn with(server: SocketAddr, route: &Value, has_state: bool) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name| folder.path().join(name).to_str().expect("a path").to_owned();
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = |name| directory.path().join(name).to_str().expect("a path").to_owned();
         let (config, rules, state) = (path("router.json"), path("rules.toml"), path("state"));
         let routes = json!({"pools": {"A": {"servers": [server]}}, "route": route});
         std::fs::write(&config, routes.to_string()).expect("written");
@@ -34,7 +34,7 @@ impl Following {
         Self {
             admin: router.admin_addr().expect("an admin address"),
             router,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

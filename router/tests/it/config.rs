@@ -120,24 +120,24 @@ fn a_file_swapped_by_its_link_is_taken_up_and_a_bad_one_is_not() {
     let nodes = Nodes::start(3);
     let list = nodes.list();
     let all: Vec<&str> = list.split(',').collect();
-    let folder = tempfile::tempdir().expect("a folder");
-    // Mimic a Kubernetes ConfigMap update: the file is a symlink into a folder that is itself a symlink, and
-    // the folder's symlink is swapped.
+    let directory = tempfile::tempdir().expect("a folder");
+    // Mimic a Kubernetes ConfigMap update: the file is a symlink into a directory that is itself a symlink, and
+    // the directory's symlink is swapped.
     for (version, servers) in [("v1", &all[..2]), ("v2", &all[..3])] {
-        let inside = folder.path().join(version);
+        let inside = directory.path().join(version);
         std::fs::create_dir(&inside).expect("a folder");
         write_config(&inside.join("config.json"), &servers.join(","));
     }
-    let bad = folder.path().join("v3");
+    let bad = directory.path().join("v3");
     std::fs::create_dir(&bad).expect("a folder");
     std::fs::write(bad.join("config.json"), "{\"route\": \"PoolRoute|B\"}").expect("written");
     let swap = |version: &str| {
-        let next = folder.path().join("..next");
+        let next = directory.path().join("..next");
         std::os::unix::fs::symlink(version, &next).expect("a link");
-        std::fs::rename(&next, folder.path().join("..data")).expect("swapped");
+        std::fs::rename(&next, directory.path().join("..data")).expect("swapped");
     };
     swap("v1");
-    let file = folder.path().join("config.json");
+    let file = directory.path().join("config.json");
     std::os::unix::fs::symlink("..data/config.json", &file).expect("a link");
 
     let router = router(&["-c", &file.display().to_string(), "--config-poll", "20ms"]);
@@ -189,9 +189,9 @@ fn a_file_swapped_by_its_link_is_taken_up_and_a_bad_one_is_not() {
 #[test]
 fn a_router_that_starts_with_a_bad_file_goes_by_the_last_good_one_if_it_has_kept_it() {
     let nodes = Nodes::start(1);
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("config.json");
-    let state = folder.path().join("state").display().to_string();
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("config.json");
+    let state = directory.path().join("state").display().to_string();
     let named = file.display().to_string();
     let args = [
         "router",

@@ -189,13 +189,13 @@ fn a_hundred_quiet_gets_of_the_binary_protocol_take_at_most_two_round_trips() {
 
 #[test]
 fn large_values_in_one_pool_do_not_slow_down_multigets_of_another() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let mut bench = Bench::with(|server| {
         let config = serde_json::json!({
             "pools": {"small": {"servers": [server().to_string()]}, "large": {"servers": [server().to_string()]}},
             "route": {"type": "PrefixSelectorRoute", "policies": {"large:": "PoolRoute|large"}, "wildcard": "PoolRoute|small"},
         });
-        let path = folder.path().join("config.json");
+        let path = directory.path().join("config.json");
         std::fs::write(&path, config.to_string()).expect("a file");
         vec!["-c".to_owned(), path.display().to_string()]
     });

@@ -48,8 +48,8 @@ fn the_page_shows_servers_shares_and_health() {
 #[ignore = "needs chromium"]
 fn the_page_shows_what_is_known_of_the_database() {
     let nodes = Nodes::start(1);
-    let folder = tempfile::tempdir().expect("a folder");
-    let rules = folder.path().join("rules.toml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let rules = directory.path().join("rules.toml");
     std::fs::write(&rules, "[[rule]]\ntable = \"users\"\nkeys = [\"user:{id}\"]\n").expect("written");
     let rules = rules.display().to_string();
     let router = router(&["--sharded", &nodes.list(), "--invalidation-rules", &rules]);

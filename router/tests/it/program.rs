@@ -32,11 +32,11 @@ fn version_and_help_are_printed() {
 
 #[test]
 fn what_cannot_be_served_is_one_line_and_exit_code_2() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("bad.json");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("bad.json");
     std::fs::write(&file, "{\"route\": \"PoolRoute|A\"}").expect("written");
     let file = file.display().to_string();
-    let missing = folder.path().join("none.json").display().to_string();
+    let missing = directory.path().join("none.json").display().to_string();
     for (args, complaint) in [
         (&["--nonsense"][..], "--nonsense"),
         (&[], "no servers"),
@@ -92,8 +92,8 @@ fn what_cannot_be_served_is_one_line_and_exit_code_2() {
 
 #[test]
 fn a_command_line_of_mcrouters_is_understood() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("mcrouter.json");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("mcrouter.json");
     let config = r#"{"pools": {"A": {"servers": ["127.0.0.1:1"]}},
                      "routes": {"/eu/west/": "PoolRoute|A", "/us/east/": "NullRoute"}}"#;
     std::fs::write(&file, config).expect("written");
@@ -201,8 +201,8 @@ fn it_says_when_it_is_ready_and_ends_with_its_last_reply_when_stopped() {
 
 #[test]
 fn what_a_start_would_not_open_is_refused_by_the_check() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("file");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("file");
     std::fs::write(&file, "short").expect("written");
     let (file, inside) = (
         file.display().to_string(),
@@ -220,7 +220,7 @@ fn what_a_start_would_not_open_is_refused_by_the_check() {
         assert!(said.contains(complaint), "{flags:?}: {said}");
     }
     assert_eq!(
-        std::fs::read_dir(folder.path()).expect("a folder").count(),
+        std::fs::read_dir(directory.path()).expect("a folder").count(),
         1,
         "nothing is left"
     );
@@ -239,8 +239,8 @@ fn an_unknown_log_level_is_refused() {
 
 #[test]
 fn a_file_of_twemproxys_becomes_a_configuration_that_starts() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let theirs = folder.path().join("nutcracker.yml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let theirs = directory.path().join("nutcracker.yml");
     let text = "alpha:\n  listen: 127.0.0.1:22121\n  hash: murmur\n  distribution: modula\n  servers:\n   - 127.0.0.1:11211:1\n";
     std::fs::write(&theirs, text).expect("written");
     let output = program()
@@ -249,7 +249,7 @@ fn a_file_of_twemproxys_becomes_a_configuration_that_starts() {
         .output()
         .expect("the program runs");
     assert!(String::from_utf8_lossy(&output.stderr).contains("-l 127.0.0.1 -p 22121"));
-    let ours = folder.path().join("router.json");
+    let ours = directory.path().join("router.json");
     std::fs::write(&ours, &output.stdout).expect("written");
     let ours = ours.display().to_string();
     assert_eq!(run(&["--check-config", "-c", &ours]).1, "config ok");

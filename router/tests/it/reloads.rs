@@ -9,20 +9,20 @@ use crate::support::{Client, eventually, fake_server, http, metric, node, router
 
 struct Reloading {
     router: router::embedded::Handle,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     pools: Value,
 }
 
 impl Reloading {
     fn start(pools: Value, route: &Value) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("router.json");
+        let directory = tempfile::tempdir().expect("a folder");
+        let file = directory.path().join("router.json");
         std::fs::write(&file, json!({"pools": pools, "route": route}).to_string()).expect("written");
         let file = file.to_str().expect("a path");
         let router = router(&["-c", file, "--server-timeout", "60s", "--disable-reload-configs"]);
         Self {
             router,
-            folder,
+            directory,
             pools,
         }
     }
@@ -33,7 +33,7 @@ impl Reloading {
 
     fn reload(&self, route: &Value) {
         let config = json!({"pools": self.pools, "route": route});
-        std::fs::write(self.folder.path().join("router.json"), config.to_string()).expect("written");
+        std::fs::write(self.directory.path().join("router.json"), config.to_string()).expect("written");
         assert_eq!(http(self.admin(), "POST", "/reload", "").0, 200);
     }
 }

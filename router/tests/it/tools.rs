@@ -18,8 +18,8 @@ fn output_of(args: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn file(folder: &TempDir, name: &str, servers: &[&str]) -> PathBuf {
-    let path = folder.path().join(name);
+fn file(directory: &TempDir, name: &str, servers: &[&str]) -> PathBuf {
+    let path = directory.path().join(name);
     let text = format!(
         r#"{{"pools": {{"A": {{"servers": {servers:?}, "hash": "rendezvous"}}}},
             "route": {{"type": "FailoverRoute", "children": ["PoolRoute|A", "NullRoute"]}}}}"#
@@ -30,8 +30,8 @@ fn file(folder: &TempDir, name: &str, servers: &[&str]) -> PathBuf {
 
 #[test]
 fn explain_prints_a_requests_route_with_reasons() {
-    let folder = TempDir::new().expect("a folder");
-    let path = file(&folder, "a.json", &["n1=h:1", "n2=h:2"]);
+    let directory = TempDir::new().expect("a folder");
+    let path = file(&directory, "a.json", &["n1=h:1", "n2=h:2"]);
     let output = output_of(&[
         "--explain",
         "get",
@@ -55,9 +55,9 @@ fn explain_prints_a_requests_route_with_reasons() {
 
 #[test]
 fn diff_prints_the_moved_keys_by_pool_and_server() {
-    let folder = TempDir::new().expect("a folder");
-    let old = file(&folder, "old.json", &["n1=h:1", "n2=h:2", "n3=h:3"]);
-    let new = file(&folder, "new.json", &["n1=h:1", "n3=h:3"]);
+    let directory = TempDir::new().expect("a folder");
+    let old = file(&directory, "old.json", &["n1=h:1", "n2=h:2", "n3=h:3"]);
+    let new = file(&directory, "new.json", &["n1=h:1", "n3=h:3"]);
     let output = output_of(&["--diff", &old.display().to_string(), &new.display().to_string()]);
     let share = output
         .strip_prefix("pool A: ")

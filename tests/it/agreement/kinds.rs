@@ -130,8 +130,8 @@ fn a_cold_change_moves_keys_without_their_values() {
 #[test]
 fn several_pools_change_at_the_same_time() {
     let servers = nodes(6);
-    let folder = TempDir::new().expect("a scratch folder");
-    let config = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let config = directory.path().join("router.json");
     let pool = |picked: &[usize]| json!({"servers": named(&servers, picked), "hash": "rendezvous"});
     let written = json!({
         "pools": {"main": pool(&[0, 1]), "other": pool(&[3, 4])},

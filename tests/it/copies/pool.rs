@@ -80,7 +80,7 @@ impl Plan {
             plan: self,
             routers: Vec::new(),
             servers: Vec::new(),
-            folder: TempDir::new_in(IN_MEMORY)
+            directory: TempDir::new_in(IN_MEMORY)
                 .or_else(|_| TempDir::new())
                 .expect("a scratch folder"),
         };
@@ -154,7 +154,7 @@ pub(super) struct Pool {
     pub plan: Plan,
     pub routers: Vec<Process>,
     pub servers: Vec<Server>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Pool {
@@ -170,7 +170,7 @@ impl Pool {
         }
     }
 
-    /// Starts a router. It gets the state folder of any earlier router with this number.
+    /// Starts a router. It gets the state directory of any earlier router with this number.
     #[track_caller]
     pub(super) fn new_router(&self, router: usize) -> Process {
         let (list, copies) = (self.listed().join(","), self.copies().to_string());
@@ -183,7 +183,7 @@ impl Pool {
                 vec!["-c", &file]
             }
         };
-        let state = self.folder.path().join(format!("state-{router}"));
+        let state = self.directory.path().join(format!("state-{router}"));
         let (state, timeout) = (state.display().to_string(), self.plan.server_timeout);
         args.extend(["--state", &state, "-t", "2"]);
         args.extend(["--server-timeout", timeout, "--connect-timeout", "8s"]);
@@ -225,7 +225,7 @@ impl Pool {
     }
 
     fn file(&self, router: usize) -> PathBuf {
-        self.folder.path().join(format!("router-{router}.json"))
+        self.directory.path().join(format!("router-{router}.json"))
     }
 
     pub(super) fn write_file(&self, router: usize, copies: usize) {

@@ -23,8 +23,8 @@ fn check(args: &[&str]) -> (bool, String) {
 }
 
 fn check_file(pool: &Value, route: &str) -> (bool, String) {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("router.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("router.json");
     tests::files::replace(
         &file,
         json!({"pools": {"main": pool}, "route": route}).to_string(),
@@ -88,8 +88,8 @@ fn after_a_cas_through_all_sync_route_no_server_keeps_the_old_value() {
     let nodes = [(); 2].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
     let servers = nodes.each_ref().map(|node| node.addr().to_string());
     let config = json!({"pools": {"main": {"servers": servers}}, "route": "AllSyncRoute|Pool|main"});
-    let folder = TempDir::new().expect("a scratch folder");
-    let router = Process::start_router(folder.path(), &config.to_string(), &[]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let router = Process::start_router(directory.path(), &config.to_string(), &[]);
     let mut direct = nodes.each_ref().map(|node| Client::connect(node.addr()));
     let mut client = Client::connect(router.addr());
     client.set("key", "old");

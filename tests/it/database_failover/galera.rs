@@ -40,13 +40,13 @@ fn a_member_outside_its_cluster_is_reported_and_then_left() {
         let table = "CREATE DATABASE test; CREATE TABLE test.users (id int PRIMARY KEY)";
         member.client().query(table);
     }
-    let folder = TempDir::new().expect("a scratch folder");
-    let name = folder.path().join("primary");
+    let directory = TempDir::new().expect("a scratch folder");
+    let name = directory.path().join("primary");
     lead_to(&name, &first);
     let Single {
         router,
         node: _node,
-        folder: _folder,
+        directory: _directory,
         ..
     } = Single::start(&url(Kind::MariaDb, &name));
     expect_log(&router, "the member is read", is_current);

@@ -31,10 +31,10 @@ fn lead_to(primary: &Path, database: &Database) {
 }
 
 fn url(kind: Kind, primary: &Path) -> String {
-    let folder = primary.display();
+    let directory = primary.display();
     match kind {
-        Kind::Postgres => format!("postgres://postgres@/postgres?host={folder}"),
-        Kind::MariaDb => format!("mysql://root@/?socket={folder}/mysql.sock"),
+        Kind::Postgres => format!("postgres://postgres@/postgres?host={directory}"),
+        Kind::MariaDb => format!("mysql://root@/?socket={directory}/mysql.sock"),
     }
 }
 
@@ -92,26 +92,26 @@ struct Single {
     router: Process,
     node: Process,
     url: String,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Single {
     fn start(url: &str) -> Self {
         let node = Process::start(Program::CacheNode, &["-t", "1"]);
-        let folder = TempDir::new().expect("a scratch folder");
-        let (router, url) = (Self::router(&folder, &node, url), url.to_owned());
+        let directory = TempDir::new().expect("a scratch folder");
+        let (router, url) = (Self::router(&directory, &node, url), url.to_owned());
         Self {
             router,
             node,
             url,
-            folder,
+            directory,
         }
     }
 
-    fn router(folder: &TempDir, node: &Process, url: &str) -> Process {
+    fn router(directory: &TempDir, node: &Process, url: &str) -> Process {
         let rules = format!("repeat_after = '0s'\n{RULES}");
         router(
-            folder.path(),
+            directory.path(),
             0,
             &rules,
             &["--sharded", &node.addr().to_string()],
@@ -120,7 +120,7 @@ impl Single {
     }
 
     fn start_again(&mut self) {
-        self.router = Self::router(&self.folder, &self.node, &self.url);
+        self.router = Self::router(&self.directory, &self.node, &self.url);
     }
 }
 
@@ -200,14 +200,14 @@ fn log_reading_resumes_by_gtid_after_a_mariadb_failover() {
     sql.query("CREATE TABLE users (id int PRIMARY KEY, mail varchar(100))");
     sql.query("INSERT INTO users VALUES (1, 'a'), (2, 'b'), (3, 'c')");
 
-    let folder = TempDir::new().expect("a scratch folder");
-    let primary = folder.path().join("primary");
+    let directory = TempDir::new().expect("a scratch folder");
+    let primary = directory.path().join("primary");
     lead_to(&primary, &first);
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let servers = node.addr().to_string();
     let start = || {
         let more = ["--sharded", &servers];
-        let router = router(folder.path(), 0, RULES, &more, &url(Kind::MariaDb, &primary));
+        let router = router(directory.path(), 0, RULES, &more, &url(Kind::MariaDb, &primary));
         wait_for_a_reader(std::slice::from_ref(&router));
         router
     };
@@ -252,15 +252,15 @@ fn all_keys_are_deleted_when_the_slot_is_missing_after_a_failover_of_postgresql(
     sql.query("INSERT INTO users VALUES (1, 'a'), (2, 'b'), (3, 'c')");
     let second = first.replica().expect("a replica");
 
-    let folder = TempDir::new().expect("a scratch folder");
-    let primary = folder.path().join("primary");
+    let directory = TempDir::new().expect("a scratch folder");
+    let primary = directory.path().join("primary");
     lead_to(&primary, &first);
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let more = ["--sharded", &node.addr().to_string()];
     // Turn off repeated deletes. A repeated delete of the whole table would remove the keys that the test
     // stores in its last step.
     let rules = "repeat_after = '0s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}']\n";
-    let running = router(folder.path(), 0, rules, &more, &url(Kind::Postgres, &primary));
+    let running = router(directory.path(), 0, rules, &more, &url(Kind::Postgres, &primary));
     wait_for_a_reader(std::slice::from_ref(&running));
     fill(&running);
     sql.query("UPDATE users SET mail = 'x' WHERE id = 1");
@@ -292,11 +292,11 @@ fn the_router_confirms_no_synchronous_commit_and_its_slot_advances() {
     };
     let mut sql = database.client();
     sql.query("CREATE TABLE users (id int PRIMARY KEY)");
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let more = ["--sharded", &node.addr().to_string()];
     let router = router(
-        folder.path(),
+        directory.path(),
         0,
         RULES,
         &more,

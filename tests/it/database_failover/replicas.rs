@@ -33,10 +33,10 @@ pub(super) fn the_delay_includes_that_of_a_replica(primary: &Database, replica: 
 
 pub(super) fn the_delay_includes_that_of_a_standby(primary: &Database, standby: &Database) {
     let (mut on_primary, mut sql) = (primary.client(), standby.client());
-    let folders = [primary, standby].map(|database| database.folder().display().to_string());
+    let directories = [primary, standby].map(|database| database.folder().display().to_string());
     let url = format!(
         "postgres://postgres@/postgres?host={}&target_session_attrs=standby&slot=on_standby",
-        folders.join(",")
+        directories.join(",")
     );
     let Single { router, node, .. } = &Single::start(&url);
     // A standby creates a slot when its primary has logged the running transactions.

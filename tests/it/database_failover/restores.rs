@@ -26,7 +26,7 @@ fn insert(database: &Database, single: &Single, id: u32) {
 fn stop(database: &Database, single: &mut Single) {
     let mut sql = session(database);
     let saved = |file: &str| {
-        let text = fs::read(single.folder.path().join("state0").join(file)).unwrap_or_default();
+        let text = fs::read(single.directory.path().join("state0").join(file)).unwrap_or_default();
         serde_json::from_slice::<Value>(&text).unwrap_or_default()
     };
     if database.kind() == Kind::Postgres {

@@ -85,8 +85,8 @@ impl Drop for Stop<'_> {
 }
 
 pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
-    let (kind, folder) = (old.kind(), TempDir::new().expect("a scratch folder"));
-    let name = folder.path().join("primary");
+    let (kind, directory) = (old.kind(), TempDir::new().expect("a scratch folder"));
+    let name = directory.path().join("primary");
     lead_to(&name, old);
     let url = match kind {
         Kind::Postgres => url(kind, &name) + "&target_session_attrs=read-write",
@@ -94,7 +94,7 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
     };
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let more = ["--sharded", &node.addr().to_string()];
-    let routers = [0, 1].map(|number| router(folder.path(), number, RULES, &more, &url));
+    let routers = [0, 1].map(|number| router(directory.path(), number, RULES, &more, &url));
     routers
         .iter()
         .for_each(|router| expect_log(router, "the log is read", is_current));
@@ -112,7 +112,7 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
     thread::scope(|threads| {
         let _stop = Stop(is_over);
         for number in 0..2 {
-            let mut cache = Cache::new(&[folder.path().join(format!("{number}.sock"))]);
+            let mut cache = Cache::new(&[directory.path().join(format!("{number}.sock"))]);
             let mut sessions = [old, new].map(session);
             threads.spawn(move || {
                 let mut random = SmallRng::seed_from_u64(number);

@@ -33,7 +33,7 @@ struct Reader<'d> {
     client: Client,
     router: Process,
     server: Process,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 /// A rule that gives the rows of a table in `shop` the keys `TABLE:{id}`.
@@ -47,12 +47,12 @@ fn session(database: &Database) -> Sql {
     sql
 }
 
-fn start_router(database: &Database, rules: &str, server: &Process, folder: &TempDir) -> Process {
+fn start_router(database: &Database, rules: &str, server: &Process, directory: &TempDir) -> Process {
     let (more, url) = (
         ["--sharded", &server.addr().to_string()],
         database.url().replace("root@", "cache@"),
     );
-    let router = router(folder.path(), 0, rules, &more, &url);
+    let router = router(directory.path(), 0, rules, &more, &url);
     wait_for_a_reader(std::slice::from_ref(&router));
     router
 }
@@ -61,8 +61,8 @@ impl<'d> Reader<'d> {
     fn start(database: &'d Database, rules: &str) -> Self {
         let rules = format!("repeat_after = '0s'\n{rules}{}", rule("marks"));
         let server = Process::start(Program::CacheNode, &["-t", "1"]);
-        let folder = TempDir::new().expect("a scratch folder");
-        let router = start_router(database, &rules, &server, &folder);
+        let directory = TempDir::new().expect("a scratch folder");
+        let router = start_router(database, &rules, &server, &directory);
         let (sql, client) = (session(database), Client::connect(router.addr()));
         Self {
             database,
@@ -71,7 +71,7 @@ impl<'d> Reader<'d> {
             client,
             router,
             server,
-            folder,
+            directory,
         }
     }
 
@@ -84,13 +84,13 @@ impl<'d> Reader<'d> {
             .expect("a file");
         let file = file.split('\t').next().expect("a name");
         eventually(TIMEOUT, "the position is saved", || {
-            let saved = fs::read_to_string(self.folder.path().join("state0/database-position.json"));
+            let saved = fs::read_to_string(self.directory.path().join("state0/database-position.json"));
             let saved = saved.unwrap_or_default();
             saved.contains(file).then_some(()).ok_or(saved)
         });
         self.router.kill();
         meanwhile(&mut self.sql);
-        self.router = start_router(self.database, &self.rules, &self.server, &self.folder);
+        self.router = start_router(self.database, &self.rules, &self.server, &self.directory);
         self.client = Client::connect(self.router.addr());
     }
 

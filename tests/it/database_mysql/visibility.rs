@@ -52,7 +52,7 @@ pub(super) fn reads_can_name_a_transaction_with_a_tag(database: &Database) {
 
     // Under another server's name, the router resumes by GTIDs, as it does after a failover.
     reader.client.set("tagged:3", "old");
-    let file = reader.folder.path().join("state0/database-position.json");
+    let file = reader.directory.path().join("state0/database-position.json");
     reader.restart(|_| {
         let saved = std::fs::read_to_string(&file).expect("a position");
         let saved = saved.replace("\"server\":\"", "\"server\":\"former ");
@@ -91,7 +91,7 @@ pub(super) fn gaps_between_the_numbers_of_a_group_are_kept(database: &Database) 
         );
     }
 
-    let file = reader.folder.path().join("state0/database-position.json");
+    let file = reader.directory.path().join("state0/database-position.json");
     reader.restart(|_| {
         let saved = std::fs::read_to_string(&file).expect("a position");
         std::fs::write(&file, saved.replace("\"server\":\"", "\"server\":\"former ")).expect("written");

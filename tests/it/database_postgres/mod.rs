@@ -21,7 +21,7 @@ struct Shop {
     sql: Sql,
     database: Database,
     node: Process,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 /// Rules that give each table the keys `TABLE:{id}`.
@@ -71,18 +71,18 @@ impl Shop {
         }
         let node = Process::start(Program::CacheNode, &["-t", "1"]);
         Client::connect(node.addr()).set("probe", "x");
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         Some(Self {
             sql,
             database,
             node,
-            folder,
+            directory,
         })
     }
 
     fn router(&self, rules: &str, url: &str) -> Process {
         let more = ["--sharded", &self.node.addr().to_string()];
-        let router = router(self.folder.path(), 0, rules, &more, url);
+        let router = router(self.directory.path(), 0, rules, &more, url);
         wait_for_a_reader(std::slice::from_ref(&router));
         router
     }
@@ -172,7 +172,7 @@ fn statements_delete_the_keys_of_the_tables_whose_rows_they_change() {
     assert_eq!(metric(&router, "router_database_log_gaps_total"), 0.0);
 
     eventually(TIMEOUT, "the tables are saved", || {
-        let saved = std::fs::read_to_string(shop.folder.path().join("state0/database-tables.json"));
+        let saved = std::fs::read_to_string(shop.directory.path().join("state0/database-tables.json"));
         saved
             .is_ok_and(|saved| saved.contains("offline"))
             .then_some(())
@@ -282,7 +282,7 @@ fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
     let (rules, url) = (rules("max_delay = '10m'", &["users"]), shop.database.url());
     let mut first = shop.router(&rules, &url);
     shop.store(&["users:7"]);
-    let saved = shop.folder.path().join("state0/database-read.json");
+    let saved = shop.directory.path().join("state0/database-read.json");
     eventually(TIMEOUT, "the router has saved its delay", || {
         saved.exists().then_some(()).ok_or_else(String::new)
     });
@@ -294,7 +294,7 @@ fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
     std::fs::write(&saved, (read_unix - 3600).to_string()).expect("written");
     let more = ["--sharded", &shop.node.addr().to_string()];
     let mut without_database = router(
-        shop.folder.path(),
+        shop.directory.path(),
         0,
         &rules,
         &more,
@@ -355,7 +355,7 @@ fn a_get_after_a_position_skips_the_values_that_another_router_keeps() {
     };
     let (rules, url) = (rules("", &["users"]), shop.database.url());
     let _reader = shop.router(&rules, &url);
-    let config = shop.folder.path().join("near.json");
+    let config = shop.directory.path().join("near.json");
     let route = r#"{"type": "NearCacheRoute", "admit": "all", "ttl_ms": 60000, "target": "PoolRoute|A"}"#;
     let text = format!(
         r#"{{"pools": {{"A": {{"servers": ["{}"]}}}}, "route": {route}}}"#,
@@ -363,7 +363,7 @@ fn a_get_after_a_position_skips_the_values_that_another_router_keeps() {
     );
     std::fs::write(&config, text).expect("written");
     let more = ["--config", &config.display().to_string(), "--serve-stale", "60s"];
-    let standby = router(shop.folder.path(), 1, &rules, &more, &url);
+    let standby = router(shop.directory.path(), 1, &rules, &more, &url);
     shop.store(&["users:7"]);
     expect_hit(&standby, "users:7", true);
     shop.sql.query("DELETE FROM users");
@@ -460,7 +460,7 @@ fn a_key_contains_what_select_prints_for_every_type_and_encoding() {
         let keys = rows.iter().flat_map(|row| row.split('|').enumerate());
         let mut keys: Vec<String> = keys.map(|(at, text)| format!("{at}:{text}")).collect();
         keys.extend(["0:true", "0:false"].map(str::to_owned));
-        shop.folder = TempDir::new().expect("a scratch folder");
+        shop.directory = TempDir::new().expect("a scratch folder");
         let url = shop
             .database
             .url()

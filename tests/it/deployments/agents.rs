@@ -25,9 +25,9 @@ fn reads_both(agent: &str, check: impl Fn(SocketAddr, &Path)) {
             client.set(&key, "value");
             client.get(&key);
         }
-        // collectd refuses to write into a hidden folder.
-        let folder = TempDir::with_prefix("agent").expect("a folder");
-        check(cluster.addr(), folder.path());
+        // collectd refuses to write into a hidden directory.
+        let directory = TempDir::with_prefix("agent").expect("a folder");
+        check(cluster.addr(), directory.path());
     }
 }
 
@@ -57,16 +57,16 @@ impl Drop for Daemon {
 #[ignore = "needs collectd"]
 fn collectd_records_items_and_hits() {
     const COLLECTD: &str = "/usr/sbin/collectd";
-    reads_both(COLLECTD, |address, folder| {
-        let (port, dir) = (address.port(), folder.display());
+    reads_both(COLLECTD, |address, directory| {
+        let (port, dir) = (address.port(), directory.display());
         let config = format!(
             "Hostname test\nFQDNLookup false\nInterval 1\nBaseDir \"{dir}\"\nLoadPlugin memcached\nLoadPlugin csv\n\
              <Plugin memcached>\n<Instance cache>\nAddress \"127.0.0.1\"\nPort \"{port}\"\n</Instance>\n</Plugin>\n\
              <Plugin csv>\nDataDir \"{dir}\"\n</Plugin>\n"
         );
-        fs::write(folder.join("conf"), config).expect("the configuration is written");
+        fs::write(directory.join("conf"), config).expect("the configuration is written");
         let mut collectd = Command::new(COLLECTD);
-        let collectd = collectd.args(["-f", "-C"]).arg(folder.join("conf"));
+        let collectd = collectd.args(["-f", "-C"]).arg(directory.join("conf"));
         let _running = Daemon(collectd.stderr(Stdio::null()).spawn().expect("collectd starts"));
         for series in [
             "memcached_items-current",
@@ -74,8 +74,8 @@ fn collectd_records_items_and_hits() {
             "memcached_command-set",
         ] {
             eventually(Duration::from_secs(30), series, || {
-                let files =
-                    fs::read_dir(folder.join("test/memcached-cache")).map_err(|error| error.to_string())?;
+                let files = fs::read_dir(directory.join("test/memcached-cache"))
+                    .map_err(|error| error.to_string())?;
                 let files = files
                     .flatten()
                     .filter(|file| file.file_name().to_string_lossy().starts_with(series));
@@ -96,14 +96,14 @@ fn collectd_records_items_and_hits() {
 #[ignore = "needs a monitoring agent"]
 fn munin_has_a_value_for_each_line_of_its_graphs() {
     const PLUGIN: &str = "/usr/share/munin/plugins/memcached_";
-    reads_both(PLUGIN, |address, folder| {
+    reads_both(PLUGIN, |address, directory| {
         for (graph, line) in [
             ("counters", format!("memcache_curr_items.value {ITEMS}\n")),
             ("rates", format!("memcache_total_items.value {ITEMS}\n")),
             ("bytes", "memcache_bytes_read.value ".to_owned()),
         ] {
             // The name of the link chooses the graph.
-            let link = folder.join(format!("memcached_{graph}"));
+            let link = directory.join(format!("memcached_{graph}"));
             std::os::unix::fs::symlink(PLUGIN, &link).expect("a link");
             let mut plugin = Command::new(link);
             plugin
@@ -125,8 +125,8 @@ fn munin_has_a_value_for_each_line_of_its_graphs() {
 #[ignore = "needs a monitoring agent"]
 fn zabbix_reads_each_of_its_groups() {
     const AGENT: &str = "/usr/sbin/zabbix_agent2";
-    reads_both(AGENT, |address, folder| {
-        let config = folder.join("conf");
+    reads_both(AGENT, |address, directory| {
+        let config = directory.join("conf");
         fs::write(&config, "Hostname=test\nLogType=console\nTimeout=30\n")
             .expect("the configuration is written");
         let item = |key: String, wanted: &str| {

@@ -36,15 +36,15 @@ const GRAFANA: [&[&str]; 3] = [
     &["-m 64", "-o modern", "-I 1m", "-c 1024", "-v"],
 ];
 
-/// Creates a world-readable folder that stands in for the container image.
+/// Creates a world-readable directory that stands in for the container image.
 fn image() -> TempDir {
-    let folder = TempDir::new().expect("a scratch folder");
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("set");
-    folder
+    let directory = TempDir::new().expect("a scratch folder");
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).expect("set");
+    directory
 }
 
-/// Installs the binary in the image folder under `name`. A symlink would not work, because other users may
-/// not be able to read the build folder.
+/// Installs the binary in the image directory under `name`. A symlink would not work, because other users may
+/// not be able to read the build directory.
 fn named(image: &TempDir, name: &str) -> String {
     let path = image.path().join(name);
     let program = Program::Loadtest.locate().expect("a program");
@@ -67,7 +67,7 @@ fn run(program: &str, args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>
 
 #[test]
 fn the_caches_of_loki_mimir_and_tempo_start_with_the_arguments_of_their_charts() {
-    // The chart mounts a volume at `/data`. A small file in a folder that its user may write stands in for it.
+    // The chart mounts a volume at `/data`. A small file in a directory that its user may write stands in for it.
     let volume = TempDir::new().expect("a scratch folder");
     fs::set_permissions(volume.path(), fs::Permissions::from_mode(0o777)).expect("set");
     let file = format!("{}/file:64M", volume.path().display());
@@ -92,9 +92,9 @@ fn the_caches_of_loki_mimir_and_tempo_start_with_the_arguments_of_their_charts()
 
 #[test]
 fn a_container_accepts_the_commands_of_other_memcached_images() {
-    let folder = image();
-    let hearth = named(&folder, "hearth");
-    let memcached = named(&folder, "memcached");
+    let directory = image();
+    let hearth = named(&directory, "hearth");
+    let memcached = named(&directory, "memcached");
     let check = "--check-config";
     for (program, args) in [
         (&hearth, ["-m", "64", check].as_slice()),
@@ -133,8 +133,8 @@ fn a_router_says_what_to_do_with_the_volume_of_another_user() {
     if !rustix::process::getuid().is_root() {
         return crate::skipped("a volume of another user", "not root");
     }
-    let folder = image();
-    let (router, volume) = (named(&folder, "router"), folder.path().join("volume"));
+    let directory = image();
+    let (router, volume) = (named(&directory, "router"), directory.path().join("volume"));
     fs::create_dir(&volume).expect("a folder");
     std::os::unix::fs::chown(&volume, Some(999), Some(999)).expect("root may");
     let args = [
@@ -182,11 +182,11 @@ fn a_release_refuses_a_busybox_that_would_not_start_in_the_image() {
     let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/release");
     // The first needs shared libraries, and the second an interpreter.
     for busybox in [Path::new("/bin/ls"), &release] {
-        let folder = image();
-        std::os::unix::fs::symlink(busybox, folder.path().join("busybox")).expect("a link");
+        let directory = image();
+        std::os::unix::fs::symlink(busybox, directory.path().join("busybox")).expect("a link");
         let path = format!(
             "{}:{}",
-            folder.path().display(),
+            directory.path().display(),
             std::env::var("PATH").expect("a PATH")
         );
         let output = Command::new(&release)
@@ -214,14 +214,14 @@ fn the_build_of_an_image_finds_its_commit_without_git() {
         (&[("HEAD", branch)], ""),
         (&[], ""),
     ] {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         for part in ["ops", ".git/refs/heads"] {
-            fs::create_dir_all(folder.path().join(part)).expect("a folder");
+            fs::create_dir_all(directory.path().join(part)).expect("a folder");
         }
         for (name, text) in files {
-            fs::write(folder.path().join(".git").join(name), text).expect("a file");
+            fs::write(directory.path().join(".git").join(name), text).expect("a file");
         }
-        let script = folder.path().join("ops/commit");
+        let script = directory.path().join("ops/commit");
         fs::write(&script, include_str!("../../../ops/commit")).expect("a file");
         let output = Command::new("sh").arg(script).output().expect("it starts");
         assert!(output.status.success(), "{files:?}: {output:?}");
@@ -235,8 +235,8 @@ fn the_build_of_an_image_finds_its_commit_without_git() {
 
 #[test]
 fn the_health_check_of_an_earlier_image_works() {
-    let folder = image();
-    let (hearth, ready) = (named(&folder, "hearth"), named(&folder, "ready"));
+    let directory = image();
+    let (hearth, ready) = (named(&directory, "hearth"), named(&directory, "ready"));
     let node = Process::start(Program::CacheNode, &[]);
     assert_eq!(scrape::get(node.admin(), "/readyz").0, 200);
     let port = node.admin().port().to_string();

@@ -68,8 +68,8 @@ fn alerts_come_with_the_series_that_they_ask_for() {
         assert!(recorded.contains(&name), "nobody records {name}");
     }
     // Validate the rules with promtool, because the Prometheus operator accepts the same syntax.
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("rules.yml");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("rules.yml");
     fs::write(&file, spec).expect("written");
     if let Ok(output) = Command::new("promtool")
         .args(["check", "rules"])
@@ -278,7 +278,7 @@ fn the_network_policy_admits_the_prometheus_of_the_pod_monitor() {
     );
 }
 
-/// Copies a folder as Flux reads it from Git.
+/// Copies a directory as Flux reads it from Git.
 fn copy_without_links(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from)
@@ -297,9 +297,9 @@ fn copy_without_links(from: &Path, to: &Path) {
 #[test]
 #[ignore = "needs helm"]
 fn flux_gets_the_same_objects_without_links_and_with_a_digest_in_the_version() {
-    let folder = tempfile::TempDir::new().expect("a scratch folder");
-    copy_without_links(&ops().join("helm/hearth"), folder.path());
-    let file = folder.path().join("Chart.yaml");
+    let directory = tempfile::TempDir::new().expect("a scratch folder");
+    copy_without_links(&ops().join("helm/hearth"), directory.path());
+    let file = directory.path().join("Chart.yaml");
     let text = fs::read_to_string(&file).expect("the chart");
     let version = text
         .lines()
@@ -307,7 +307,7 @@ fn flux_gets_the_same_objects_without_links_and_with_a_digest_in_the_version() {
         .expect("a version");
     fs::write(file, text.replace(version, &format!("{version}+0123456789ab"))).expect("written");
     let settings = format!("{MONITORING},coordinator.pod=true");
-    assert!(render_chart(folder.path(), "try", &settings) == render(&settings));
+    assert!(render_chart(directory.path(), "try", &settings) == render(&settings));
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn the_files_of_the_chart_are_current_copies() {
     let rules = ["alerts", "recording"].map(|name| ("prometheus", format!("rules/{name}.yml")));
     let pairs = dashboards
         .chain(rules)
-        .map(|(folder, name)| (format!("{folder}/{name}"), name));
+        .map(|(directory, name)| (format!("{directory}/{name}"), name));
     for (original, copy) in pairs.chain([("helm/hearth/values.yaml".into(), "defaults.yaml".into())]) {
         let copy = fs::read(ops().join("helm/hearth/files").join(copy)).unwrap_or_default();
         assert!(

@@ -73,8 +73,8 @@ fn groups_of(
     (answered, places)
 }
 
-fn node_with_all_parts(folder: &TempDir) -> Cluster {
-    let (flash, persist) = (folder.path().join("flash"), folder.path().join("persist"));
+fn node_with_all_parts(directory: &TempDir) -> Cluster {
+    let (flash, persist) = (directory.path().join("flash"), directory.path().join("persist"));
     let (flash, persist) = (
         format!("ext_path={}:64m", flash.display()),
         persist.display().to_string(),
@@ -92,14 +92,14 @@ fn a_name_of_memcached_stands_only_in_the_groups_where_memcached_has_it() {
         Ok(memcached) => memcached,
         Err(reason) => return crate::skipped("the groups of stats", &reason),
     };
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a folder");
     let extstore = format!(
         "ext_page_size=8,ext_wbuf_size=2,ext_path={}:64m",
-        folder.path().join("extstore").display()
+        directory.path().join("extstore").display()
     );
     let theirs = Cluster::single(memcached, &["-t", "1", "-o", &extstore]);
     let ours = [
-        ("a node", node_with_all_parts(&folder)),
+        ("a node", node_with_all_parts(&directory)),
         (
             "a router",
             Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]),

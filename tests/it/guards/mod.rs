@@ -22,7 +22,7 @@ fn node() -> Process {
     Process::start(Program::CacheNode, &["-m", "64", "-t", "1"])
 }
 
-/// A router with a state folder. A busy test machine must not cause timeouts, which would cost hits.
+/// A router with a state directory. A busy test machine must not cause timeouts, which would cost hits.
 struct Router {
     process: Process,
     _state: TempDir,
@@ -31,12 +31,12 @@ struct Router {
 impl Router {
     fn start(args: &[&str]) -> Self {
         let state = TempDir::new().expect("a scratch folder");
-        let folder = state.path().display().to_string();
+        let directory = state.path().display().to_string();
         let usual = [
             "-t",
             "2",
             "--state",
-            &folder,
+            &directory,
             "--server-timeout",
             "10s",
             "--connect-timeout",

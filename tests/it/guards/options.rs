@@ -47,10 +47,10 @@ fn utf16(text: &str) -> Vec<u8> {
 
 #[test]
 fn a_router_serves_tls_alone_with_files_as_windows_saves_them() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let saved = |name: &str, text: &str| {
-        fs::write(folder.path().join(name), utf16(text)).expect("a file");
-        folder.path().join(name).display().to_string()
+        fs::write(directory.path().join(name), utf16(text)).expect("a file");
+        directory.path().join(name).display().to_string()
     };
     let [chain, key] =
         ["first.pem", "first.key"].map(|name| saved(name, &fs::read_to_string(cert(name)).expect("PEM")));

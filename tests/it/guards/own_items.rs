@@ -17,8 +17,8 @@ const NAMES: [&str; 5] = [
 ];
 const CHANGE: &str = r#"{"op": "u", "source": {"schema": "public", "table": "users"}, "before": {"id": 1}, "after": {"id": 1}}"#;
 
-fn rules(folder: &TempDir) -> String {
-    let file = folder.path().join("rules.toml");
+fn rules(directory: &TempDir) -> String {
+    let file = directory.path().join("rules.toml");
     std::fs::write(
         &file,
         "[[rule]]\ntable = \"public.users\"\nkeys = [\"user:{id}\"]\n",
@@ -108,7 +108,7 @@ fn no_command_of_a_client_reaches_them_in_any_kind_of_pool() {
 
 #[test]
 fn a_router_in_front_of_routers_keeps_its_markers_and_its_flags() {
-    let (servers, folder) = ([node(), node()], TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = ([node(), node()], TempDir::new().expect("a scratch folder"));
     let inner = servers
         .each_ref()
         .map(|server| Router::before(server.addr(), &[]));
@@ -118,7 +118,7 @@ fn a_router_in_front_of_routers_keeps_its_markers_and_its_flags() {
             layout,
             &both,
             "--invalidation-rules",
-            &rules(&folder),
+            &rules(&directory),
             "--rollout-time",
             "200ms",
         ]);

@@ -63,7 +63,7 @@ fn unknown_items_at_a_server_s_address_are_left_alone_until_the_operator_confirm
     status_says(&second, 1, "hearth confirm");
     assert_eq!([read(&first, "ours"), read(&second, "ours")], [(0, 0); 2]);
     let _ = Client::connect(first.addr()).ask("delete k1");
-    // Each new pod has an empty state folder, and asks the server before it has read the record.
+    // Each new pod has an empty state directory, and asks the server before it has read the record.
     let new = router(address, &format!("http://{}", first.admin()));
     status_says(&new, 1, "hearth confirm");
     assert_eq!(read(&new, "ours"), (0, 0));

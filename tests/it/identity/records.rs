@@ -141,7 +141,7 @@ fn a_router_that_missed_a_crash_and_a_restart_empties_no_server() {
     let mut fleet = fleet(
         Agreement::First,
         all.len(),
-        &["--persist", Plan::OWN_FOLDER],
+        &["--persist", Plan::OWN_DIRECTORY],
         &all,
     );
     stores(fleet.router(1).unwrap(), "1");

@@ -59,10 +59,10 @@ fn a_router_starts_on_a_disk_that_takes_no_writes_and_says_so() {
         r#"cat /dev/zero > "$1/log" || true"#,
         r#"mount -o remount,ro,bind "$1""#,
     ] {
-        let (folder, port, admin) = (TempDir::new().unwrap(), ports::unused(), ports::unused());
+        let (directory, port, admin) = (TempDir::new().unwrap(), ports::unused(), ports::unused());
         let mut router = Command::new("unshare")
             .args(["-rm", "sh", "-euc", SCRIPT, "sh"])
-            .args([folder.path(), &Program::Router.locate().unwrap()])
+            .args([directory.path(), &Program::Router.locate().unwrap()])
             .args([
                 &node.addr().to_string(),
                 spoil,

@@ -10,7 +10,7 @@ impl Site {
     /// Gives both routers this route, and waits until they use it.
     fn switch(&self, route: &Value) {
         for name in ["first.json", "second.json"] {
-            let file = self.folder.path().join(name);
+            let file = self.directory.path().join(name);
             let mut config: Value =
                 serde_json::from_slice(&std::fs::read(&file).expect("the file")).expect("JSON");
             config["route"] = route.clone();

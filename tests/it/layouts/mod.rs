@@ -25,8 +25,8 @@ struct Site {
     routers: Vec<Process>,
     /// `a0`, `a1`, `b0`, and then those that were started later.
     servers: Vec<Process>,
-    /// Has the folders `first` and `second` with the routers' states, and the files `first.json` and `second.json`.
-    folder: TempDir,
+    /// Has the directories `first` and `second` with the routers' states, and the files `first.json` and `second.json`.
+    directory: TempDir,
 }
 
 fn node() -> Process {
@@ -67,7 +67,7 @@ impl Site {
         let site = Self {
             routers,
             servers,
-            folder: states,
+            directory: states,
         };
         site.await_calm();
         site

@@ -25,8 +25,8 @@ fn checked(route: &str, options: &str) -> (String, [String; 2]) {
 
 #[test]
 fn check_config_names_each_promise_with_the_place_and_the_remedy() {
-    let folder = tempfile::tempdir().expect("a scratch folder");
-    let state = format!("--state {}", folder.path().join("state").display());
+    let directory = tempfile::tempdir().expect("a scratch folder");
+    let state = format!("--state {}", directory.path().join("state").display());
     let (plain, state) = (r#""PoolRoute|A""#, state.as_str());
     let near = r#"{"type": "NearCacheRoute", "target": "PoolRoute|A", "ttl_ms": 1000}"#;
     let warm_up = r#"{"type": "LoggingRoute", "target": {"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}}"#;
@@ -106,7 +106,7 @@ fn status_and_a_dry_run_show_each_promise_that_is_not_kept() {
 #[test]
 fn a_pool_does_not_change_at_one_router_while_it_waits_for_its_record() {
     let mut site = Site::start(&json!("PoolRoute|A"), &[]);
-    let file = site.folder.path().join("second.json");
+    let file = site.directory.path().join("second.json");
     let config = std::fs::read_to_string(&file).expect("the file");
     let uses_both = r#"{"type": "FailoverRoute", "children": ["PoolRoute|A", "PoolRoute|B"]}"#;
     tests::files::replace(&file, config.replace(r#""PoolRoute|A""#, uses_both));
@@ -125,9 +125,9 @@ fn a_pool_does_not_change_at_one_router_while_it_waits_for_its_record() {
 
 /// Starts a third router on the servers of `site`, and returns it when it says `fresh: no` for this reason.
 fn third_router(site: &Site, route: &str, options: &[&str], why: &str) -> Process {
-    let config = std::fs::read_to_string(site.folder.path().join("first.json")).expect("the file");
+    let config = std::fs::read_to_string(site.directory.path().join("first.json")).expect("the file");
     let config = config.replace("PoolRoute|A", route);
-    let state = site.folder.path().join("third").display().to_string();
+    let state = site.directory.path().join("third").display().to_string();
     let args = ["-t", "1", "-c", &config, "--state", &state];
     let third = Process::start(Program::Router, &[&args, options].concat());
     for router in [&site.routers[0], &third] {

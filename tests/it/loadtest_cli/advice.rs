@@ -9,8 +9,8 @@ use tests::process::{Program, run_to_end};
 /// report of the first run.
 #[track_caller]
 fn expect(settings: &str, vary: &str, lengths: &[f64], [advice, choice]: [&str; 2]) {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("s.toml").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("s.toml").display().to_string();
     for length in lengths {
         let scenario = format!(
             r#"name = "lengths"

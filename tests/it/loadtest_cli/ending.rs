@@ -19,8 +19,8 @@ load = { rate = 500 }
 "#;
 
 fn simulate(scenario: &str, flags: &str) -> (Option<i32>, String) {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("s.toml").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("s.toml").display().to_string();
     fs::write(&file, scenario).expect("written");
     let args = Vec::from_iter(
         ["run", &file, "--dry-run"]

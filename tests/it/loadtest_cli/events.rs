@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tests::process::{Program, run_to_end};
 
-use super::{number, outcome, run_folder};
+use super::{number, outcome, run_directory};
 
 const ADD: &str = r#"do = "add_node""#;
 const REMOVE: &str = r#"do = "remove_node""#;
@@ -19,8 +19,8 @@ const FLUSH: &str = r#"do = "flush""#;
 
 /// Runs one event on four servers with 600 keys, and returns `run.json`.
 fn run(cluster: &str, workload: &str, event: &str) -> Value {
-    let folder = TempDir::new().expect("a scratch folder");
-    let (file, out) = (folder.path().join("s.toml"), folder.path().join("runs"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let (file, out) = (directory.path().join("s.toml"), directory.path().join("runs"));
     let scenario = format!(
         r#"name = "events"
         cluster = {{ {cluster} }}
@@ -34,13 +34,13 @@ fn run(cluster: &str, workload: &str, event: &str) -> Value {
         event = [{{ at = "after", {event} }}]"#
     );
     fs::write(&file, scenario).expect("the scenario is written");
-    let [file, folder] = [&file, &out].map(|path| path.to_str().expect("a plain path"));
+    let [file, directory] = [&file, &out].map(|path| path.to_str().expect("a plain path"));
     let (code, stdout, stderr) = run_to_end(
         Program::Loadtest,
-        &["run", file, "--view", "quiet", "--out", folder],
+        &["run", file, "--view", "quiet", "--out", directory],
     );
     assert_eq!(code, Some(0), "{cluster}, {event}: {stdout}{stderr}");
-    outcome(&run_folder(&out))
+    outcome(&run_directory(&out))
 }
 
 /// Checks each event: whether it costs hits, that the simulation agrees, and that no request fails.

@@ -32,8 +32,8 @@ fn a_simulation_prints_or_saves_its_figures_as_json() {
     let two = simulate(&["--json", "--vary", "cluster.nodes=2,3"]);
     let two: Value = serde_json::from_str(&two).expect("only JSON");
     assert_eq!(two["runs"][1]["name"], "nodes=3");
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("a,b/run.json").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("a,b/run.json").display().to_string();
     assert!(simulate(&["--json", &file]).contains("What should I do?"));
     let saved: Value = serde_json::from_slice(&fs::read(&file).expect("the file")).expect("JSON");
     assert_eq!(saved["measured"], one["measured"]);

@@ -55,9 +55,9 @@ fn the_built_ins_are_listed_and_one_is_simulated_without_a_cluster() {
 
 #[test]
 fn a_mistake_exits_with_2_and_the_nearest_name() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let file = |text: &str| {
-        let path = folder.path().join("scenario.toml");
+        let path = directory.path().join("scenario.toml");
         fs::write(&path, text).expect("the scenario is written");
         path.to_str().expect("a plain path").to_owned()
     };
@@ -129,21 +129,21 @@ fn a_threshold_that_can_never_hold_gets_a_warning_and_is_still_judged() {
     }
 }
 
-/// The single folder that a run created in `out`.
-fn run_folder(out: &Path) -> PathBuf {
+/// The single directory that a run created in `out`.
+fn run_directory(out: &Path) -> PathBuf {
     let entries: Vec<PathBuf> = fs::read_dir(out)
         .expect("a folder of runs")
         .map(|entry| entry.expect("an entry").path())
         .collect();
-    let [folder] = &entries[..] else {
+    let [directory] = &entries[..] else {
         panic!("not one run in {}: {entries:?}", out.display())
     };
-    folder.clone()
+    directory.clone()
 }
 
 #[track_caller]
-fn outcome(folder: &Path) -> Value {
-    let text = fs::read_to_string(folder.join("run.json")).expect("run.json");
+fn outcome(directory: &Path) -> Value {
+    let text = fs::read_to_string(directory.join("run.json")).expect("run.json");
     serde_json::from_str(&text).expect("run.json is JSON")
 }
 
@@ -176,14 +176,14 @@ fn a_run_passes_and_leaves_its_artefacts() {
     let out = TempDir::new().expect("a scratch folder");
     let (code, stdout, stderr) = run_smoke(out.path(), &[]);
     assert_eq!(code, Some(0), "{stdout}\n{stderr}");
-    let folder = run_folder(out.path());
-    let outcome = outcome(&folder);
+    let directory = run_directory(out.path());
+    let outcome = outcome(&directory);
     assert!(number(&outcome, "/measured/run/totals/gets") > 1000);
     assert!(number(&outcome, "/measured/run/totals/hits") > 0);
     assert_eq!(number(&outcome, "/measured/run/totals/mismatches"), 0);
-    let series = fs::read_to_string(folder.join("series.csv")).expect("series.csv");
+    let series = fs::read_to_string(directory.join("series.csv")).expect("series.csv");
     assert!(series.lines().count() > 5, "{series}");
-    let report = fs::read_to_string(folder.join("report.html")).expect("report.html");
+    let report = fs::read_to_string(directory.join("report.html")).expect("report.html");
     assert!(report.contains("What should I do?"), "no answers in the report");
     for fetched in [
         "src=\"http",
@@ -204,7 +204,7 @@ fn a_run_passes_and_leaves_its_artefacts() {
         Program::Loadtest,
         &[
             "report",
-            folder.to_str().expect("a plain path"),
+            directory.to_str().expect("a plain path"),
             "-o",
             redrawn_text,
         ],
@@ -263,7 +263,7 @@ fn an_interrupted_run_writes_what_it_has_and_exits_with_130() {
     });
     assert_eq!(status.code(), Some(130));
     assert_eq!(
-        outcome(&run_folder(out.path())).get("interrupted"),
+        outcome(&run_directory(out.path())).get("interrupted"),
         Some(&Value::Bool(true))
     );
     eventually(Duration::from_secs(10), "no node is left behind", || {

@@ -239,9 +239,9 @@ fn the_lasting_hit_rate_has_no_jump_and_no_gain_without_evictions() {
 #[test]
 #[ignore = "slow"]
 fn the_example_follows_the_table_if_the_site_can_be_run() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let (code, text) = run_in(
-        folder.path(),
+        directory.path(),
         &format!("resize --from 100 --to 101 {SITE} --out @"),
     );
     assert!(
@@ -250,7 +250,7 @@ fn the_example_follows_the_table_if_the_site_can_be_run() {
     );
     // This site is too quiet for real servers, so its runs are simulated and write a report.
     let (code, text) = run_in(
-        folder.path(),
+        directory.path(),
         "resize --from 2 --to 3 --items 200k --rate 100 --hit-rate 99% --ttl 60 --value-size 10 --out @",
     );
     let (_, example) = text.split_once("Assumes").expect("the table");
@@ -259,7 +259,7 @@ fn the_example_follows_the_table_if_the_site_can_be_run() {
         "{text}"
     );
     let report =
-        fs::read_to_string(super::run_folder(folder.path()).join("report.html")).expect("the report");
+        fs::read_to_string(super::run_directory(directory.path()).join("report.html")).expect("the report");
     assert!(report.contains("2 to 3, warm with Hearth"));
 }
 
@@ -285,7 +285,7 @@ fn the_named_steps_keep_the_database_within_its_capacity_and_one_large_step_does
             )
         }))
         .join(",");
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let scenario = format!(
             r#"name = "steps"
             phase = [
@@ -298,11 +298,12 @@ fn the_named_steps_keep_the_database_within_its_capacity_and_one_large_step_does
             workload = {{ keys = 3000, popularity = {{ dist = "uniform" }} }}
             load = {{ rate = 1000, timeout = "30s", max_in_flight = 100_000 }}"#
         );
-        fs::write(folder.path().join("steps.toml"), scenario).expect("written");
-        let (code, text) = run_in(folder.path(), "run @steps.toml --out @ --json @run.json");
+        fs::write(directory.path().join("steps.toml"), scenario).expect("written");
+        let (code, text) = run_in(directory.path(), "run @steps.toml --out @ --json @run.json");
         assert_eq!(code, Some(0), "{text}");
-        let run: Value = serde_json::from_slice(&fs::read(folder.path().join("run.json")).expect("written"))
-            .expect("JSON");
+        let run: Value =
+            serde_json::from_slice(&fs::read(directory.path().join("run.json")).expect("written"))
+                .expect("JSON");
         1e3 * (1.0
             - run["measured"]["run"]["hit_rate_min"]
                 .as_f64()

@@ -13,11 +13,11 @@ workload = { keys = 100 }
 load = { rate = 1000 }
 "#;
 
-/// Runs a command line in which `@` stands for the folder. Returns the exit code, and all output as one line.
-pub(super) fn run_in(folder: &Path, line: &str) -> (Option<i32>, String) {
+/// Runs a command line in which `@` stands for the directory. Returns the exit code, and all output as one line.
+pub(super) fn run_in(directory: &Path, line: &str) -> (Option<i32>, String) {
     let words = Vec::from_iter(
         line.split(' ')
-            .map(|word| word.replace('@', &format!("{}/", folder.display()))),
+            .map(|word| word.replace('@', &format!("{}/", directory.display()))),
     );
     let (code, stdout, stderr) = run_to_end(
         Program::Loadtest,
@@ -31,8 +31,8 @@ pub(super) fn run_in(folder: &Path, line: &str) -> (Option<i32>, String) {
 
 #[test]
 fn no_output_replaces_an_input_or_a_file_of_another_kind() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let path = |name: &str| folder.path().join(name);
+    let directory = TempDir::new().expect("a scratch folder");
+    let path = |name: &str| directory.path().join(name);
     let recording = "time_s,key,size,op,ttl,status,group\n0,a,9,get,,hit,0\n";
     let files = [
         ("mine.toml", SCENARIO),
@@ -72,7 +72,7 @@ fn no_output_replaces_an_input_or_a_file_of_another_kind() {
         ("report @", 0, "PASS"),
         ("report @", 0, "PASS"),
     ] {
-        let (ended, output) = run_in(folder.path(), line);
+        let (ended, output) = run_in(directory.path(), line);
         assert!(ended == Some(code) && output.contains(says), "{line}: {output}");
         for (name, text) in files {
             assert_eq!(

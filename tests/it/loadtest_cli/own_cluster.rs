@@ -18,7 +18,7 @@ use tests::{
     scrape,
 };
 
-use super::{number, outcome, run_folder};
+use super::{number, outcome, run_directory};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// After this many gets, each of the 400 keys has been read.
@@ -89,14 +89,14 @@ impl Cluster {
 /// A run that goes on until the test ends it.
 struct Run {
     child: Child,
-    folder: TempDir,
+    directory: TempDir,
     /// The router's misses when the cache was warm.
     misses_before: u64,
 }
 
 impl Run {
     fn start(cluster: &Cluster, router: SocketAddr) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         // At a fixed rate, requests would pile up on a slow machine. With more in flight, the router would count
         // misses of keys that the client is already storing.
         let scenario = r#"name = "mine"
@@ -104,8 +104,8 @@ impl Run {
             load = { mode = "closed", connections = 4, pipeline = 1, timeout = "30s" }
             backend = { latency = "fixed:0ms", timeout = "30s" }
             phase = [{ name = "all", kind = "measure", duration = "10m" }]"#;
-        fs::write(folder.path().join("mine.toml"), scenario).expect("the scenario is written");
-        let log = fs::File::create(folder.path().join("log")).expect("a log");
+        fs::write(directory.path().join("mine.toml"), scenario).expect("the scenario is written");
+        let log = fs::File::create(directory.path().join("log")).expect("a log");
         let mut command = Command::new(Program::Loadtest.locate().expect("loadtest"));
         command.args([
             "run",
@@ -117,13 +117,13 @@ impl Run {
             &router.to_string(),
         ]);
         let child = command
-            .current_dir(&folder)
+            .current_dir(&directory)
             .stdout(Stdio::null())
             .stderr(log)
             .spawn();
         let mut run = Self {
             child: child.expect("loadtest starts"),
-            folder,
+            directory,
             misses_before: 0,
         };
         cluster.wait_for_gets();
@@ -133,7 +133,7 @@ impl Run {
 
     fn wait_for(&self, words: &str) {
         eventually(TIMEOUT, words, || {
-            let log = fs::read_to_string(self.folder.path().join("log")).expect("the log");
+            let log = fs::read_to_string(self.directory.path().join("log")).expect("the log");
             if log.contains(words) { Ok(()) } else { Err(log) }
         });
     }
@@ -142,12 +142,12 @@ impl Run {
     fn end(&mut self) -> (Value, String) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("the signal is sent");
         self.child.wait().expect("it ends");
-        let folder = run_folder(&self.folder.path().join("runs"));
-        let mut outcome = outcome(&folder);
+        let directory = run_directory(&self.directory.path().join("runs"));
+        let mut outcome = outcome(&directory);
         // An interrupted run has all figures, but its report only says that it was interrupted.
         outcome["interrupted"] = false.into();
-        fs::write(folder.join("run.json"), outcome.to_string()).expect("written");
-        let (_, report, _) = run_to_end(Program::Loadtest, &["report", &folder.display().to_string()]);
+        fs::write(directory.join("run.json"), outcome.to_string()).expect("written");
+        let (_, report, _) = run_to_end(Program::Loadtest, &["report", &directory.display().to_string()]);
         (outcome, report.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
@@ -304,8 +304,8 @@ fn a_server_that_stalls_is_named_with_its_price() {
 #[test]
 #[ignore = "slow"]
 fn a_run_says_what_it_leaves_changed_and_is_refused_if_it_would_change_nothing() {
-    let (cluster, folder) = (Cluster::start("30s"), TempDir::new().expect("a scratch folder"));
-    let [file, out] = ["mine.toml", "runs"].map(|name| folder.path().join(name).display().to_string());
+    let (cluster, directory) = (Cluster::start("30s"), TempDir::new().expect("a scratch folder"));
+    let [file, out] = ["mine.toml", "runs"].map(|name| directory.path().join(name).display().to_string());
     let (router, admin, all) = (
         cluster.router.addr(),
         cluster.router.admin(),

@@ -18,7 +18,7 @@ use tests::{
     scrape,
 };
 
-use super::{children_of, number, outcome, run_folder};
+use super::{children_of, number, outcome, run_directory};
 
 struct Playground(Child);
 
@@ -128,13 +128,13 @@ fn a_running_router_gets_traffic_without_a_file_if_writes_are_allowed() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 2, &[]);
     let out = TempDir::new().expect("a scratch folder");
     let run = |router: String, flags: &[&str]| {
-        let folder = out.path().to_str().expect("a plain path");
+        let directory = out.path().to_str().expect("a plain path");
         let args = [
             "run",
             "--router",
             &router,
             "--out",
-            folder,
+            directory,
             "--time-scale",
             "0.05",
             "--set",
@@ -146,7 +146,7 @@ fn a_running_router_gets_traffic_without_a_file_if_writes_are_allowed() {
     assert!(code == Some(2) && stderr.contains("--allow-writes"), "{stderr}");
     let (code, stdout, stderr) = run(cluster.addr().to_string(), &["--allow-writes"]);
     assert_eq!(code, Some(0), "{stdout}{stderr}");
-    assert!(number(&outcome(&run_folder(out.path())), "/measured/run/totals/hits") > 0);
+    assert!(number(&outcome(&run_directory(out.path())), "/measured/run/totals/hits") > 0);
     let steady = ["--set=phase.fill.until=steady", "--set=phase.fill.max=10s"];
     let (code, stdout, stderr) = run(
         cluster.addr().to_string(),

@@ -194,8 +194,8 @@ fn loadtest(args: &[&str]) -> String {
 
 /// Expects the hit rate before the change within 3 points, and the lost hits within a quarter, from real servers and
 /// from the simulation. Returns the answer of the simulation.
-fn expect_answer(folder: &TempDir, file: &str, hit_rate: f64, lost: f64) -> Value {
-    let out = folder.path().display().to_string();
+fn expect_answer(directory: &TempDir, file: &str, hit_rate: f64, lost: f64) -> Value {
+    let out = directory.path().display().to_string();
     let resize = [
         "resize", "--from", "4", "--to", "3", "--trace", file, "--json", "--out", &out,
     ];
@@ -215,8 +215,8 @@ fn expect_answer(folder: &TempDir, file: &str, hit_rate: f64, lost: f64) -> Valu
 }
 
 /// Records a cluster, and then removes one of its servers. Returns the file, and the answer for it.
-fn record_and_remove(folder: &TempDir, traffic: &Traffic) -> (String, Value) {
-    let file = folder.path().join("mine.csv").display().to_string();
+fn record_and_remove(directory: &TempDir, traffic: &Traffic) -> (String, Value) {
+    let file = directory.path().join("mine.csv").display().to_string();
     let ([before, recorded], mut application) = (traffic.gets, Application::start(traffic));
     application.read(before);
     let mut recorder = application.twins[0].record(&file);
@@ -226,14 +226,14 @@ fn record_and_remove(folder: &TempDir, traffic: &Traffic) -> (String, Value) {
     recorder.finish();
     application.twins[0].remove_a_server_cold();
     let [changed, unchanged] = application.read(recorded / 4);
-    let answer = expect_answer(folder, &file, hit_rate, unchanged - changed);
+    let answer = expect_answer(directory, &file, hit_rate, unchanged - changed);
     (file, answer)
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_long_tail_of_keys_starts_warm_and_the_forecast_agrees() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let traffic = Traffic {
         keys: 20_000,
         skew: 2,
@@ -242,7 +242,7 @@ fn a_long_tail_of_keys_starts_warm_and_the_forecast_agrees() {
         memory: "64",
         gets: [0, 19_200],
     };
-    let (file, answer) = record_and_remove(&folder, &traffic);
+    let (file, answer) = record_and_remove(&directory, &traffic);
     assert_eq!(answer["notes"], json!([]));
     // On a busy machine, servers drop events, and `forecast` would then refuse the recording.
     crate::loadtest_forecast::forgive_lost_events(&file);
@@ -262,7 +262,7 @@ fn a_long_tail_of_keys_starts_warm_and_the_forecast_agrees() {
 #[test]
 #[ignore = "slow"]
 fn full_servers_start_full_and_too_little_memory_is_named_first() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let traffic = Traffic {
         keys: 16_000,
         skew: 2,
@@ -271,7 +271,7 @@ fn full_servers_start_full_and_too_little_memory_is_named_first() {
         memory: "2",
         gets: [16_000, 24_000],
     };
-    let (file, _) = record_and_remove(&folder, &traffic);
+    let (file, _) = record_and_remove(&directory, &traffic);
     let text = loadtest(&[
         "resize",
         "--from",
@@ -297,8 +297,8 @@ fn full_servers_start_full_and_too_little_memory_is_named_first() {
 #[test]
 #[ignore = "slow"]
 fn times_to_live_of_a_minute_follow_the_time_of_the_recording() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("mine.csv").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("mine.csv").display().to_string();
     let traffic = Traffic {
         keys: 20_000,
         skew: 1,
@@ -315,14 +315,14 @@ fn times_to_live_of_a_minute_follow_the_time_of_the_recording() {
     let [unchanged, changed] = application.read(2_400);
     recorder.finish();
     assert!(hit_rate < 0.95, "items expire");
-    expect_answer(&folder, &file, hit_rate, unchanged - changed);
+    expect_answer(&directory, &file, hit_rate, unchanged - changed);
 }
 
 #[test]
 #[ignore = "slow"]
 fn an_hour_with_times_to_live_of_a_minute_is_replayed_in_seconds() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("hour.csv").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("hour.csv").display().to_string();
     let mut random = SmallRng::seed_from_u64(1);
     let rows = (0..36_000).map(|row| {
         format!(
@@ -338,7 +338,7 @@ fn an_hour_with_times_to_live_of_a_minute_is_replayed_in_seconds() {
     )
     .expect("written");
     // Each key is read every 20 s. With jitter, it lives for 57 s, so 2.85 hits follow each miss.
-    let out = folder.path().display().to_string();
+    let out = directory.path().display().to_string();
     for flags in [&["--out", &out][..], &["--dry-run"]] {
         let args = [
             &["resize", "--from", "4", "--to", "3", "--json", "--trace", &file],

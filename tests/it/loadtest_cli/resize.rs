@@ -9,9 +9,9 @@ use tests::process::{Program, run_to_end};
 use super::number;
 
 /// Writes a trace that reads 500 keys in turn, 16 times each, as a spreadsheet saves it.
-fn trace(folder: &TempDir) -> String {
+fn trace(directory: &TempDir) -> String {
     let rows = (0..8_000).map(|row| format!("{row};key{};300\r\n", row % 500));
-    let path = folder.path().join("my \"trace\".csv");
+    let path = directory.path().join("my \"trace\".csv");
     fs::write(
         &path,
         format!("\u{feff}Time;Key;Size\r\n{}", String::from_iter(rows)),
@@ -20,8 +20,8 @@ fn trace(folder: &TempDir) -> String {
     path.to_str().expect("a plain path").to_owned()
 }
 
-fn resize(folder: &TempDir, flags: &[&str]) -> (Option<i32>, String, String) {
-    let (trace, out) = (trace(folder), folder.path().to_str().expect("a plain path"));
+fn resize(directory: &TempDir, flags: &[&str]) -> (Option<i32>, String, String) {
+    let (trace, out) = (trace(directory), directory.path().to_str().expect("a plain path"));
     run_to_end(
         Program::Loadtest,
         &[&["resize", "--trace", &trace, "--out", out], flags].concat(),
@@ -30,11 +30,11 @@ fn resize(folder: &TempDir, flags: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn a_cold_change_loses_the_moved_keys_and_a_warm_one_none() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     // Two fifths of the keys move in either direction.
     for change in [["--from", "5", "--to", "3"], ["--from", "3", "--to", "5"]] {
         let [real, simulated] = [&["--json"][..], &["--json", "--dry-run"]].map(|flags| {
-            let (code, stdout, stderr) = resize(&folder, &[&change, flags].concat());
+            let (code, stdout, stderr) = resize(&directory, &[&change, flags].concat());
             assert_eq!(code, Some(0), "{stdout}{stderr}");
             serde_json::from_str::<Value>(&stdout).expect("one JSON document")
         });
@@ -51,8 +51,8 @@ fn a_cold_change_loses_the_moved_keys_and_a_warm_one_none() {
 
 #[test]
 fn the_answer_is_a_chart_and_sentences_that_fit_a_terminal() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let (code, stdout, stderr) = resize(&folder, &["--from", "5", "--to", "3", "--dry-run"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let (code, stdout, stderr) = resize(&directory, &["--from", "5", "--to", "3", "--dry-run"]);
     assert_eq!(code, Some(0), "{stdout}{stderr}");
     assert!(
         stdout.contains("2 servers leave") && stdout.contains("loses no hits"),
@@ -63,15 +63,17 @@ fn the_answer_is_a_chart_and_sentences_that_fit_a_terminal() {
 
 #[test]
 fn a_trace_that_is_too_short_for_a_chart_says_so() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let rows = (0..2_000).map(|row| format!("2026-11-30 09:{:02}:00,key{},300\n", row / 100, row % 50));
     fs::write(
-        folder.path().join("log.csv"),
+        directory.path().join("log.csv"),
         format!("@timestamp,key,size\n{}", String::from_iter(rows)),
     )
     .expect("written");
-    let (code, text) =
-        super::outputs::run_in(folder.path(), "resize --from 2 --to 3 --trace @log.csv --dry-run");
+    let (code, text) = super::outputs::run_in(
+        directory.path(),
+        "resize --from 2 --to 3 --trace @log.csv --dry-run",
+    );
     assert!(
         code == Some(0) && text.contains("no chart") && text.contains("500 reads"),
         "{text}"
@@ -80,7 +82,7 @@ fn a_trace_that_is_too_short_for_a_chart_says_so() {
 
 #[test]
 fn a_change_that_cannot_be_made_is_refused_with_its_option() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     for (flags, named) in [
         ("--from 3 --to 3", "--to"),
         ("--from 3 --to 0", "--to"),
@@ -89,7 +91,7 @@ fn a_change_that_cannot_be_made_is_refused_with_its_option() {
         ("--from 3 --to 2 --memory lots", "--memory"),
         ("--from 3 --to 2 --program /no/memcached", "--program"),
     ] {
-        let (code, _, stderr) = resize(&folder, &Vec::from_iter(flags.split(' ')));
+        let (code, _, stderr) = resize(&directory, &Vec::from_iter(flags.split(' ')));
         assert!(code == Some(2) && stderr.contains(named), "{flags}: {stderr}");
     }
 }
@@ -97,9 +99,9 @@ fn a_change_that_cannot_be_made_is_refused_with_its_option() {
 #[test]
 #[ignore = "slow without a release build"]
 fn a_named_hash_is_compared_with_consistent_hashing() {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let (code, stdout, stderr) = resize(
-        &folder,
+        &directory,
         &["--from", "4", "--to", "5", "--hash", "modulo", "--json"],
     );
     assert_eq!(code, Some(0), "{stdout}{stderr}");
@@ -116,8 +118,8 @@ fn a_named_hash_is_compared_with_consistent_hashing() {
 #[test]
 #[ignore = "slow"]
 fn a_file_that_is_no_trace_or_has_absurd_sizes_is_refused() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let file = folder.path().join("wrong.csv").display().to_string();
+    let directory = TempDir::new().expect("a scratch folder");
+    let file = directory.path().join("wrong.csv").display().to_string();
     let rows = |heading: &str, row: &dyn Fn(u32) -> String| {
         format!("{heading}\n{}", String::from_iter((0..200).map(row)))
     };

@@ -10,30 +10,30 @@ use super::outputs::{SCENARIO, run_in};
 
 const FLUSH: &str = r#"--set event=[{at="after",do="flush"}]"#;
 
-fn folder() -> TempDir {
-    let folder = TempDir::new().expect("a scratch folder");
-    fs::write(folder.path().join("mine.toml"), SCENARIO).expect("written");
-    folder
+fn directory() -> TempDir {
+    let directory = TempDir::new().expect("a scratch folder");
+    fs::write(directory.path().join("mine.toml"), SCENARIO).expect("written");
+    directory
 }
 
-fn said(folder: &TempDir, line: &str) -> String {
-    let (code, output) = run_in(folder.path(), line);
+fn said(directory: &TempDir, line: &str) -> String {
+    let (code, output) = run_in(directory.path(), line);
     assert_eq!(code, Some(0), "{line}: {output}");
     output
 }
 
 /// Simulates a run, edits its result, and returns its report as text and as a page.
 fn report_after(flags: &str, edit: impl Fn(&mut Value)) -> (String, String) {
-    let folder = folder();
-    let read = |name: &str| fs::read_to_string(folder.path().join(name)).expect("written");
+    let directory = directory();
+    let read = |name: &str| fs::read_to_string(directory.path().join(name)).expect("written");
     said(
-        &folder,
+        &directory,
         &format!("run @mine.toml --dry-run --json @run.json {flags}"),
     );
     let mut run = serde_json::from_str(&read("run.json")).expect("JSON");
     edit(&mut run);
-    fs::write(folder.path().join("run.json"), run.to_string()).expect("written");
-    (said(&folder, "report @"), read("report.html"))
+    fs::write(directory.path().join("run.json"), run.to_string()).expect("written");
+    (said(&directory, "report @"), read("report.html"))
 }
 
 #[test]
@@ -45,13 +45,13 @@ fn results_of_earlier_builds_open_with_the_figures_of_their_own_summary() {
         Vec::from_iter(words.map(|word| word.trim_end_matches(['.', ',']).to_owned()))
     };
     for name in ["run-c6fb93d", "run-7a253d9", "run-7a253d9-sample", "run-7d4a15b"] {
-        let (stored, folder) = (
+        let (stored, directory) = (
             Path::new(env!("CARGO_MANIFEST_DIR")).join("stored").join(name),
-            folder(),
+            directory(),
         );
-        fs::copy(stored.join("run.json"), folder.path().join("run.json")).expect("copied");
+        fs::copy(stored.join("run.json"), directory.path().join("run.json")).expect("copied");
         let summary = fs::read_to_string(stored.join("summary.txt")).expect("stored");
-        let report = said(&folder, "report @");
+        let report = said(&directory, "report @");
         // The terminal's table has no row for the time within which most extra reads came.
         let (summary, shown) = (
             summary.replace("90 % of them came within ", "_"),
@@ -121,7 +121,7 @@ fn a_comparison_that_varies_nothing_offers_no_choice() {
         ("load.connections=1,8", "Do not choose"),
     ] {
         let text = said(
-            &folder(),
+            &directory(),
             &format!("run @mine.toml --dry-run {FLUSH} --vary {vary}"),
         );
         let (_, last) = text.rsplit_once("What should I do?").expect("advice");
@@ -133,7 +133,7 @@ fn a_comparison_that_varies_nothing_offers_no_choice() {
 fn a_scenario_takes_numbers_as_resize_does() {
     let run = |settings: &str| {
         said(
-            &folder(),
+            &directory(),
             &format!(
                 "run @mine.toml --dry-run --set {}",
                 settings.replace(' ', " --set ")
@@ -158,6 +158,6 @@ fn help_and_version_are_commands_too() {
         ("help", "--help"),
         ("version", "--version"),
     ] {
-        assert_eq!(said(&folder(), command), said(&folder(), option));
+        assert_eq!(said(&directory(), command), said(&directory(), option));
     }
 }

@@ -55,10 +55,10 @@ impl Site<'_> {
             load = {{ rate = {rate}, timeout = "30s", max_in_flight = 100_000 }}
             workload = {{ {ZIPF}, {workload} }}"#
         );
-        let folder = TempDir::new().expect("a scratch folder");
-        let file = folder.path().join("site.toml");
+        let directory = TempDir::new().expect("a scratch folder");
+        let file = directory.path().join("site.toml");
         fs::write(&file, text).expect("the scenario is written");
-        let [file, out] = [&file, folder.path()].map(|path| path.to_str().expect("a plain path"));
+        let [file, out] = [&file, directory.path()].map(|path| path.to_str().expect("a plain path"));
         let args = [&["run", file, "--out", out, "--view=quiet"], flags, &["--json"]].concat();
         let (code, stdout, stderr) = run_to_end(Program::Loadtest, &args);
         assert_eq!(code, Some(0), "{stderr}");

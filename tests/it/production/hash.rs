@@ -77,14 +77,14 @@ impl Drop for Stops<'_> {
 #[test]
 #[ignore = "slow"]
 fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value() {
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let addresses = Vec::from_iter(servers.iter().map(|server| server.addr().to_string()));
     let [clients, admins] = [(); 2].map(|()| [(); 2].map(|()| ports::unused_address()));
     let start = |router: usize, more: &str| {
         let (port, admin, state) = (
             clients[router].port(),
             admins[router],
-            path(&folder, &router.to_string()),
+            path(&directory, &router.to_string()),
         );
         let list = addresses.join(",");
         let line =

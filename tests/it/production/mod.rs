@@ -26,8 +26,8 @@ pub(crate) fn status_says(router: &Process, code: i32, words: &str) -> String {
     })
 }
 
-fn path(folder: &TempDir, name: &str) -> String {
-    Path::join(folder.path(), name).display().to_string()
+fn path(directory: &TempDir, name: &str) -> String {
+    Path::join(directory.path(), name).display().to_string()
 }
 
 fn url(router: &Process) -> String {
@@ -36,8 +36,8 @@ fn url(router: &Process) -> String {
 
 #[test]
 fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let (file, state) = (path(&folder, "router.json"), path(&folder, "state"));
+    let directory = TempDir::new().expect("a scratch folder");
+    let (file, state) = (path(&directory, "router.json"), path(&directory, "state"));
     for (route, more, unkept) in [
         ("PoolRoute|A", &["--state", &state][..], None),
         ("RandomRoute|Pool|A", &["--state", &state], Some("not fresh")),
@@ -82,9 +82,9 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
 #[test]
 #[ignore = "slow"]
 fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
     let start = |name: &str, coordinator: &str| {
-        let (list, state) = (server_list(&servers[..2]), path(&folder, name));
+        let (list, state) = (server_list(&servers[..2]), path(&directory, name));
         router(&[
             "--sharded",
             &list,
@@ -133,14 +133,14 @@ fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
 #[test]
 #[ignore = "slow"]
 fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equal() {
-    let (servers, folder) = (nodes(5), TempDir::new().expect("a scratch folder"));
+    let (servers, directory) = (nodes(5), TempDir::new().expect("a scratch folder"));
     let entry = |name: &str, server: usize| format!("{name}={}", servers[server].addr());
     let start = |list: [String; 3], state: &str, coordinator: &str| {
         router(&[
             "--sharded",
             &list.join(","),
             "--state",
-            &path(&folder, state),
+            &path(&directory, state),
             "--coordinator",
             coordinator,
         ])
@@ -180,8 +180,8 @@ fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equa
 
 #[test]
 fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its_earlier_record() {
-    let (servers, folder) = (nodes(3), TempDir::new().expect("a scratch folder"));
-    let file = path(&folder, "router.json");
+    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let file = path(&directory, "router.json");
     let configure = |extra: Option<usize>| {
         let pool = |server: usize| json!({"servers": [format!("n{server}={}", servers[server].addr())]});
         let mut config = json!({"pools": {"main": pool(0)}, "route": "PoolRoute|main"});
@@ -212,8 +212,8 @@ fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its
 #[test]
 fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
     for (option, is_loaded) in [("--config-poll=1000s", true), ("--disable-reload-configs", false)] {
-        let (servers, folder) = (nodes(2), TempDir::new().expect("a scratch folder"));
-        let file = path(&folder, "router.json");
+        let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let file = path(&directory, "router.json");
         let save = |count: usize| {
             let addresses = Vec::from_iter(servers[..count].iter().map(|server| server.addr().to_string()));
             let config = json!({"pools": {"main": {"servers": addresses}}, "route": "PoolRoute|main"});

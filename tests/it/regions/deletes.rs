@@ -24,7 +24,7 @@ struct Region {
     routers: Vec<Process>,
     servers: [Process; 2],
     file: Value,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Region {
@@ -34,7 +34,7 @@ impl Region {
             routers: Vec::new(),
             file: manuals_file(&servers.each_ref().map(Process::addr), &there),
             servers,
-            folder: TempDir::new().expect("a scratch folder"),
+            directory: TempDir::new().expect("a scratch folder"),
         };
         for address in own {
             region.routers.push(region.router(address));
@@ -44,7 +44,7 @@ impl Region {
 
     fn router(&self, address: SocketAddr) -> Process {
         let state = self
-            .folder
+            .directory
             .path()
             .join(address.port().to_string())
             .display()
@@ -225,7 +225,7 @@ fn a_delete_that_the_other_region_refuses_is_sent_again() {
     until("the refusal is logged", || {
         router.stderr().contains("SERVER_ERROR")
     });
-    // That router has no state folder, so its own pending deletes end with it.
+    // That router has no state directory, so its own pending deletes end with it.
     far_router.kill();
     link.set(Fault::None);
     let _far_router = router_at(far_router.addr(), &far_file, &[]);

@@ -24,10 +24,10 @@ fn every_command_fails_over_from_a_region_without_servers() {
                 "failover": {{"type": "FailoverRoute", "children": ["PoolRoute|west", "PoolRoute|east"]}},
                 "replicas": "ReplicatedPoolRoute|both"}}}}}}"#
     );
-    let folder = TempDir::new().expect("a scratch folder");
-    // Without a state folder, a delete that misses a replica is an error.
-    let state = folder.path().join("state").display().to_string();
-    let router = Process::start_router(folder.path(), &config, &["-t", "1", "--state", &state]);
+    let directory = TempDir::new().expect("a scratch folder");
+    // Without a state directory, a delete that misses a replica is an error.
+    let state = directory.path().join("state").display().to_string();
+    let router = Process::start_router(directory.path(), &config, &["-t", "1", "--state", &state]);
     let mut client = Client::connect(router.addr());
     for key in ["failover", "replicas"] {
         client.set(key, "before");

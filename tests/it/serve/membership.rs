@@ -6,7 +6,7 @@ use std::thread;
 use tests::{client::Client, scrape};
 
 use super::site::{KEYS, Site, run};
-use crate::records::copy_folder;
+use crate::records::copy_directory;
 
 #[test]
 fn init_founds_one_cluster_and_only_when_all_machines_answer() {
@@ -118,7 +118,7 @@ fn a_machine_takes_its_place_again_after_a_crash_a_new_address_and_a_reinstall()
 fn a_clone_joins_as_a_new_machine_and_two_machines_may_exchange_addresses() {
     let mut site = Site::warm(&[2, 3, 4]);
     site.stop(&[3]);
-    copy_folder(site.path("state3").as_ref(), site.path("state5").as_ref());
+    copy_directory(site.path("state3").as_ref(), site.path("state5").as_ref());
     site.boot(&[(3, "")]);
     site.boot(&[(5, "")]);
     site.has_servers("web2=2 web3=3 web4=4 web5=5");

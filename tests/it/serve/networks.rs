@@ -11,7 +11,7 @@ use tests::prometheus::ops;
 use tests::{eventually, ports};
 
 use super::site::{KEYS, Site, TIMEOUT, has_server_at, hits, run, start, stop, store, words};
-use crate::records::copy_folder;
+use crate::records::copy_directory;
 
 #[test]
 fn all_addresses_may_shift_at_once_and_an_image_of_a_retired_member_joins() {
@@ -28,7 +28,7 @@ fn all_addresses_may_shift_at_once_and_an_image_of_a_retired_member_joins() {
 
     site.hearth(3, "remove web4 --yes");
     site.stop(&[5]);
-    copy_folder(site.path("state4").as_ref(), site.path("state6").as_ref());
+    copy_directory(site.path("state4").as_ref(), site.path("state6").as_ref());
     site.boot(&[(6, "")]);
     site.has_servers("web2=3 web3=4 web6=6");
     site.has_keys("2");

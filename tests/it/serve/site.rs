@@ -70,7 +70,7 @@ pub(super) fn hits(client: &mut Client, value: &str) -> usize {
 
 /// A machine is known by the last number of its address. Its name and its disk have the same, unless options differ.
 pub(super) struct Site {
-    pub folder: TempDir,
+    pub directory: TempDir,
     pub join: Vec<u8>,
     /// Options of all machines.
     pub options: String,
@@ -82,10 +82,10 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(join: &[u8]) -> Self {
-        let folder = TempDir::new().expect("a scratch folder");
-        fs::write(folder.path().join("token"), "0123456789abcdef\n").expect("written");
+        let directory = TempDir::new().expect("a scratch folder");
+        fs::write(directory.path().join("token"), "0123456789abcdef\n").expect("written");
         Self {
-            folder,
+            directory,
             join: join.to_vec(),
             options: String::new(),
             running: BTreeMap::new(),
@@ -115,7 +115,7 @@ impl Site {
     }
 
     pub(super) fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     pub(super) fn admin(&self, number: u8) -> String {

@@ -129,17 +129,17 @@ fn the_manuals_rolling_reboot_loses_no_key() {
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("bash\n"));
     let script = blocks.find(|block| block.contains("hearth wait --safe"));
     let mut site = Site::warm(&[1, 2, 3]);
-    let folder = site.folder.path().to_owned();
-    let file = |number: u8, kind: &str| folder.join(format!("web{number}.{kind}"));
-    fs::write(folder.join("ssh"), SSH).expect("written");
-    fs::set_permissions(folder.join("ssh"), fs::Permissions::from_mode(0o755)).expect("executable");
+    let directory = site.directory.path().to_owned();
+    let file = |number: u8, kind: &str| directory.join(format!("web{number}.{kind}"));
+    fs::write(directory.join("ssh"), SSH).expect("written");
+    fs::set_permissions(directory.join("ssh"), fs::Permissions::from_mode(0o755)).expect("executable");
     for number in 1..=3 {
         fs::write(file(number, "admin"), site.admin(number)).expect("written");
         fs::write(file(number, "boot"), "first").expect("written");
     }
     let path = format!(
         "{}:{}",
-        folder.display(),
+        directory.display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let mut playbook = Command::new("sh");
@@ -151,7 +151,7 @@ fn the_manuals_rolling_reboot_loses_no_key() {
         "web2",
         "web3",
     ]);
-    playbook.env("PATH", path).env("SITE", &folder);
+    playbook.env("PATH", path).env("SITE", &directory);
     playbook.env("HEARTH", Program::Hearth.locate().expect("built"));
     let mut playbook = Killed(playbook.spawn().expect("it starts"));
     for number in 1..=3 {

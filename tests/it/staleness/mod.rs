@@ -74,7 +74,7 @@ fn plan(seed: u64) -> Plan {
         Err(_) => Program::Memcached,
     };
     let (server, flags): (_, &[&str]) = match seed / KINDS % 6 {
-        0 => (Program::CacheNode, &["--persist", Plan::OWN_FOLDER]),
+        0 => (Program::CacheNode, &["--persist", Plan::OWN_DIRECTORY]),
         1 => (Program::Memcached, &[]),
         // `-C` disables cas uniques, and `-X` disables key listings.
         2 => (Program::Memcached, &["-C"]),

@@ -17,7 +17,7 @@ pub(super) enum Trouble {
     /// Exhaust a server's connection limit.
     FillServer(usize),
     Router(usize, Outage),
-    /// A new process takes over a router's sockets and state folder.
+    /// A new process takes over a router's sockets and state directory.
     TakeOver(usize),
     /// Drain a server at a router.
     Drain(usize, usize),

@@ -28,7 +28,7 @@ struct Consul(Child);
 
 impl Consul {
     /// Starts an agent with the services of the zone. Its DNS has the default settings.
-    fn start(folder: &TempDir) -> Self {
+    fn start(directory: &TempDir) -> Self {
         let services = ZONE.iter().flat_map(|(name, numbers)| {
             let name = name.trim_end_matches(".service.consul");
             numbers.iter().map(move |number| {
@@ -37,7 +37,7 @@ impl Consul {
         });
         let config =
             json!({"services": Vec::from_iter(services), "ports": {"dns": 53}, "disable_update_check": true});
-        let file = folder.path().join("consul.json");
+        let file = directory.path().join("consul.json");
         fs::write(&file, config.to_string()).expect("written");
         let mut agent = Command::new("consul");
         agent.args(["agent", "-dev", "-config-file"]).arg(file);
@@ -117,8 +117,8 @@ fn the_name_server_answers_as_consul_does_and_a_router_gets_whole_lists_from_con
     if !is_inside("", &format!("nameserver {REAL}")) {
         return;
     }
-    let folder = TempDir::new().expect("a scratch folder");
-    let _servers = (Consul::start(&folder), NameServer::start(STAND_IN, ZONE));
+    let directory = TempDir::new().expect("a scratch folder");
+    let _servers = (Consul::start(&directory), NameServer::start(STAND_IN, ZONE));
     let ways = [None, Some(512), Some(1232), Some(4096)].map(|offered| (offered, Transport::Udp));
     let ways = [&ways[..], &[(None, Transport::Tcp), (Some(1232), Transport::Tcp)]].concat();
     for name in ZONE.iter().map(|(name, _)| *name).chain(["none.service.consul"]) {

@@ -17,7 +17,7 @@ use tests::{
 use name_server::{NameServer, Zone};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Names the folder of the test's files, in the process that runs inside the namespaces.
+/// Names the directory of the test's files, in the process that runs inside the namespaces.
 const INSIDE: &str = "HEARTH_TEST_ETC";
 const ENTER: &str = r#"ip link set lo up
     for file in hosts resolv.conf nsswitch.conf; do mount --bind "$HEARTH_TEST_ETC/$file" /etc/$file; done
@@ -39,21 +39,21 @@ fn is_inside(hosts: &str, resolv: &str) -> bool {
     if env::var_os(INSIDE).is_some() {
         return true;
     }
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     for (name, text) in [
         ("hosts", hosts),
         ("resolv.conf", resolv),
         ("nsswitch.conf", "hosts: files dns"),
     ] {
-        fs::write(folder.path().join(name), format!("{text}\n")).expect("written");
+        fs::write(directory.path().join(name), format!("{text}\n")).expect("written");
     }
     let enter = || {
         let mut command = Command::new("unshare");
         command
             .args(["-rmn", "sh", "-euc", ENTER, "sh"])
             // Inside, any user seems to be root, but cannot open root's locks for ports.
-            .env("TMPDIR", folder.path())
-            .env(INSIDE, folder.path());
+            .env("TMPDIR", directory.path())
+            .env(INSIDE, directory.path());
         command
     };
     if !enter().arg("true").output().is_ok_and(|it| it.status.success()) {
@@ -222,8 +222,8 @@ fn a_server_is_added_by_a_name_whose_look_up_is_slow() {
 #[ignore = "needs namespaces"]
 fn wait_covers_an_edit_whose_look_up_is_slow() {
     with_a_slow_name(|old, new| {
-        let folder = TempDir::new().expect("a scratch folder");
-        let file = folder.path().join("router.json");
+        let directory = TempDir::new().expect("a scratch folder");
+        let file = directory.path().join("router.json");
         let servers = [format!("a=old:{old}"), format!("b=new:{new}")];
         let save = |count: usize| {
             let config = json!({"pools": {"main": {"servers": servers[..count]}}, "route": "PoolRoute|main"});

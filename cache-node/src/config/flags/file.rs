@@ -178,7 +178,7 @@ impl File {
         }
     }
 
-    /// Drops a pid file whose folder does not exist. memcached packages create that folder, so it may be
+    /// Drops a pid file whose directory does not exist. memcached packages create that directory, so it may be
     /// missing when only their configuration file is left.
     fn without_lost_pid_file(&mut self, part: Part) -> Part {
         let Part::Flags(words) = part else {
@@ -188,8 +188,8 @@ impl File {
             let path = word
                 .strip_prefix("-P=")
                 .or_else(|| word.strip_prefix("--pidfile="));
-            let folder = path.and_then(|path| Path::new(path).parent());
-            folder.is_some_and(|folder| !folder.as_os_str().is_empty() && !folder.exists())
+            let directory = path.and_then(|path| Path::new(path).parent());
+            directory.is_some_and(|directory| !directory.as_os_str().is_empty() && !directory.exists())
         });
         let lost: Vec<String> = lost;
         self.ignored.extend(

@@ -101,7 +101,7 @@ impl PathOption {
     }
 }
 
-/// The folder for `-e FILE`. If `FILE` is a memcached memory file, whose format is incompatible, returns
+/// The directory for `-e FILE`. If `FILE` is a memcached memory file, whose format is incompatible, returns
 /// `FILE.hearth`.
 pub(super) fn beside_memory_file(file: PathBuf, option: PathOption, ignored: &mut Vec<String>) -> PathBuf {
     const MEBIBYTE: u64 = 1 << 20;
@@ -113,13 +113,13 @@ pub(super) fn beside_memory_file(file: PathBuf, option: PathOption, ignored: &mu
     if !is_memcacheds {
         return file;
     }
-    let mut folder = file.clone().into_os_string();
-    folder.push(".hearth");
-    let folder = PathBuf::from(folder);
+    let mut directory = file.clone().into_os_string();
+    directory.push(".hearth");
+    let directory = PathBuf::from(directory);
     ignored.push(format!(
         "-e {} (a memory file of memcached, which you can delete; items are kept in {})",
         file.display(),
-        folder.display()
+        directory.display()
     ));
-    folder
+    directory
 }

@@ -15,7 +15,7 @@ use protocol::UnixSeconds;
 use super::{START, Talk};
 use crate::clock::Clock;
 use crate::config::{Config, FlashFile};
-use crate::folders::Moment;
+use crate::directories::Moment;
 use crate::node::{Node, NodeError, Secrets};
 use crate::session::stream::{DumpFormat, ReplyStream, StreamProgress, StreamRequest};
 use crate::ttl::Jitter;
@@ -59,20 +59,20 @@ impl Device for Faulty {
     }
 }
 
-/// A flash file of 16 MiB in this folder.
-pub(super) fn drive(folder: &Path) -> FlashFile {
+/// A flash file of 16 MiB in this directory.
+pub(super) fn drive(directory: &Path) -> FlashFile {
     FlashFile {
-        path: folder.join("items"),
+        path: directory.join("items"),
         size_bytes: 16 << 20,
     }
 }
 
 /// A node with 2 MiB of memory and one drive.
-pub(super) fn config(folder: &Path) -> Config {
+pub(super) fn config(directory: &Path) -> Config {
     Config {
         ttl_jitter: Jitter::NONE,
         memory_limit_bytes: 2 << 20,
-        flash: Some(drive(folder)),
+        flash: Some(drive(directory)),
         ..Config::embedded()
     }
 }
@@ -95,8 +95,8 @@ pub(super) fn try_start(
     node.map(Talk::of)
 }
 
-fn start(folder: &Path, now: UnixSeconds) -> Talk {
-    try_start(config(folder), now, &Arc::default()).unwrap()
+fn start(directory: &Path, now: UnixSeconds) -> Talk {
+    try_start(config(directory), now, &Arc::default()).unwrap()
 }
 
 impl Talk {
@@ -120,11 +120,11 @@ impl Talk {
 
 #[test]
 fn a_delayed_flush_still_applies_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut talk = start(folder.path(), START);
+    let directory = tempfile::tempdir().unwrap();
+    let mut talk = start(directory.path(), START);
     talk.text("set key 0 0 1\r\nx\r\nflush_all 10\r\n");
     talk.stop();
-    let mut talk = start(folder.path(), UnixSeconds(START.0 + 5));
+    let mut talk = start(directory.path(), UnixSeconds(START.0 + 5));
     assert_eq!(talk.text("mg key\r\n"), "HD\r\n");
     talk.node.advance_clock(5);
     assert_eq!(talk.text("mg key\r\n"), "EN\r\n");
@@ -132,7 +132,7 @@ fn a_delayed_flush_still_applies_after_a_restart() {
 
 #[test]
 fn deleted_values_stay_away_after_a_start_without_the_mounted_drive() {
-    // The folder is the mount point itself, or lies below it. It holds the flash file or the saved memory.
+    // The directory is the mount point itself, or lies below it. It holds the flash file or the saved memory.
     for (name, is_flash) in [
         ("ssd", true),
         ("ssd", false),
@@ -177,15 +177,15 @@ fn deleted_values_stay_away_after_a_start_without_the_mounted_drive() {
 #[test]
 fn times_to_live_survive_a_corrected_clock_and_cas_uniques_grow() {
     for jump in [3_600, -3_600] {
-        let folder = tempfile::tempdir().unwrap();
-        let mut talk = start(folder.path(), START);
+        let directory = tempfile::tempdir().unwrap();
+        let mut talk = start(directory.path(), START);
         talk.text("set key 0 100 1\r\nx\r\n");
         let before = talk.cas("key");
         let wall = (START.0 + 10).saturating_add_signed(jump);
         talk.node.advance_clock(10);
         talk.node.save_at(Moment { wall, boot: None }).unwrap();
         drop(talk);
-        let mut talk = start(folder.path(), UnixSeconds(wall + 20));
+        let mut talk = start(directory.path(), UnixSeconds(wall + 20));
         talk.text("set other 0 0 1\r\nx\r\n");
         assert!(talk.cas("other") > before);
         assert_eq!(talk.text("mg key t\r\n"), "HD t70\r\n");
@@ -206,12 +206,12 @@ fn a_write_that_cannot_read_its_item_removes_it() {
         "mg key T-1",
         "ma key",
     ];
-    let (folder, fails) = (tempfile::tempdir().unwrap(), Arc::<AtomicBool>::default());
+    let (directory, fails) = (tempfile::tempdir().unwrap(), Arc::<AtomicBool>::default());
     let key = |number: usize| format!("key{number}");
-    let mut talk = start(folder.path(), START);
+    let mut talk = start(directory.path(), START);
     (0..=writes.len()).for_each(|number| drop(talk.text(&format!("set {} 0 0 1\r\n1\r\n", key(number)))));
     talk.stop();
-    let mut talk = try_start(config(folder.path()), START, &fails).unwrap();
+    let mut talk = try_start(config(directory.path()), START, &fails).unwrap();
     fails.store(true, Ordering::Relaxed);
     for (number, write) in writes.iter().enumerate() {
         talk.text(&format!("{}\r\n", write.replace("key", &key(number))));
@@ -227,8 +227,8 @@ fn a_write_that_cannot_read_its_item_removes_it() {
 
 #[test]
 fn an_item_counts_once_and_is_not_deleted_after_its_expiry() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut talk = start(folder.path(), START);
+    let directory = tempfile::tempdir().unwrap();
+    let mut talk = start(directory.path(), START);
     talk.text("set token 0 3 1\r\nx\r\nset key 0 0 1\r\nx\r\n");
     for _round in 0..2 {
         talk.spill();
@@ -246,8 +246,8 @@ fn an_item_counts_once_and_is_not_deleted_after_its_expiry() {
 
 #[test]
 fn a_key_list_has_the_items_that_clients_take_into_memory_meanwhile() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut talk = start(folder.path(), START);
+    let directory = tempfile::tempdir().unwrap();
+    let mut talk = start(directory.path(), START);
     talk.text("set read 0 0 1\r\nx\r\nset touched 0 0 1\r\nx\r\n");
     talk.spill();
     // Store more keys than fit in one piece of a key dump, so that the items on flash are read while the dump
@@ -280,12 +280,12 @@ fn a_key_list_has_the_items_that_clients_take_into_memory_meanwhile() {
 
 #[test]
 fn a_multiget_reads_each_long_value_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut talk = start(folder.path(), START);
+    let directory = tempfile::tempdir().unwrap();
+    let mut talk = start(directory.path(), START);
     let value = "x".repeat(200_000);
     (0..6).for_each(|number| drop(talk.text(&format!("set {number} 0 0 200000\r\n{value}\r\n"))));
     talk.stop();
-    let mut talk = start(folder.path(), START);
+    let mut talk = start(directory.path(), START);
     let values: String = (0..6)
         .map(|number| format!("VALUE {number} 0 200000\r\n{value}\r\n"))
         .collect();
@@ -295,10 +295,10 @@ fn a_multiget_reads_each_long_value_once() {
 
 #[test]
 fn a_stop_that_cannot_save_all_items_saves_those_that_are_read() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let large = Config {
         memory_limit_bytes: 64 << 20,
-        ..config(folder.path())
+        ..config(directory.path())
     };
     let mut talk = try_start(large, START, &Arc::default()).unwrap();
     let value = "x".repeat(100_000);
@@ -306,15 +306,15 @@ fn a_stop_that_cannot_save_all_items_saves_those_that_are_read() {
     let hot: String = (0..10).map(|number| format!("mg {}\r\n", number * 40)).collect();
     talk.text(&hot);
     talk.stop();
-    assert_eq!(start(folder.path(), START).text(&hot), "HD\r\n".repeat(10));
+    assert_eq!(start(directory.path(), START).text(&hot), "HD\r\n".repeat(10));
 }
 
 #[test]
 fn a_start_leaves_the_restored_items_the_memory_that_earlier_releases_gave_them() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let config = Config {
         memory_limit_bytes: 256 << 20,
-        ..config(folder.path())
+        ..config(directory.path())
     };
     let talk = try_start(config, START, &Arc::default()).unwrap();
     assert!(talk.node.store.memory_limit() > 251 << 20);
@@ -326,25 +326,25 @@ fn what_every_earlier_format_stored_opens_whole() {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../tests/stored")
             .join(name);
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let items = File::open(stored.join("items.flash.gz")).unwrap();
-        let mut copy = File::create(folder.path().join("items")).unwrap();
+        let mut copy = File::create(directory.path().join("items")).unwrap();
         io::copy(&mut flate2::read::GzDecoder::new(items), &mut copy).unwrap();
         fs::copy(
             stored.join("items.flash.index"),
-            folder.path().join("items.index"),
+            directory.path().join("items.index"),
         )
         .unwrap();
         let saved_at = match fs::read(stored.join("items.flash.contents")) {
             Ok(stamp) => {
-                fs::write(folder.path().join("items.contents"), &stamp).unwrap();
+                fs::write(directory.path().join("items.contents"), &stamp).unwrap();
                 let stamp: serde_json::Value = serde_json::from_slice(&stamp).unwrap();
                 stamp["saved"]["stop"]["moment"]["wall"].as_u64()
             }
-            Err(_none) => flash::saved_mark(&folder.path().join("items")),
+            Err(_none) => flash::saved_mark(&directory.path().join("items")),
         };
         for restart in 0..2 {
-            let mut talk = start(folder.path(), UnixSeconds(saved_at.unwrap()));
+            let mut talk = start(directory.path(), UnixSeconds(saved_at.unwrap()));
             let first_generation = if name == "flash-1" { 1 } else { 3 };
             assert_eq!(talk.node.identity.generation, first_generation + 2 * restart);
             assert!(talk.node.identity.is_restored);

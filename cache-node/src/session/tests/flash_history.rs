@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use super::flash::{config, drive, try_start};
 use super::{START, Talk};
 use crate::config::Config;
-use crate::folders::Moment;
+use crate::directories::Moment;
 
 const KEYS: u32 = 1_500;
 const STEPS: u32 = 12_000;
@@ -26,10 +26,10 @@ struct Known {
     expires: Option<u64>,
 }
 
-/// One client, and a node that is restarted and killed, and whose folders and drives fail.
+/// One client, and a node that is restarted and killed, and whose directories and drives fail.
 struct History<'f> {
     seed: u64,
-    folder: &'f Path,
+    directory: &'f Path,
     config: Config,
     rng: SmallRng,
     talk: Talk,
@@ -201,7 +201,7 @@ impl History<'_> {
         }
     }
 
-    /// Ends the node, lets `meanwhile` change its folders, and starts it again. The wall clock may have been corrected.
+    /// Ends the node, lets `meanwhile` change its directories, and starts it again. The wall clock may have been corrected.
     fn restart(&mut self, is_orderly: bool, meanwhile: impl FnOnce(&mut Self)) {
         let jump = [0, 0, 3_600, -3_600][self.rng.random_range(0..4)];
         let wall = self.talk.node.now().0.saturating_add_signed(jump);
@@ -227,7 +227,7 @@ impl History<'_> {
 
     /// Starts once while the first drive is not mounted.
     fn start_without_drive(&mut self) {
-        let (there, away) = (self.folder.join("ssd"), self.folder.join("away"));
+        let (there, away) = (self.directory.join("ssd"), self.directory.join("away"));
         let was_optional = self.config.flash_optional;
         self.restart(true, |history| {
             fs::rename(&there, &away).unwrap();
@@ -242,18 +242,18 @@ impl History<'_> {
         });
     }
 
-    /// Copies one of the node's folders, serves more requests, and then restores the old copy. The node must
-    /// detect from its other folders that the copy is outdated.
+    /// Copies one of the node's directories, serves more requests, and then restores the old copy. The node must
+    /// detect from its other directories that the copy is outdated.
     fn restore_snapshot(&mut self) {
         let name = if self.config.persist.is_some() && self.rng.random() {
             "memory"
         } else {
             "ssd"
         };
-        let (folder, snapshot) = (self.folder.join(name), self.folder.join("snapshot"));
+        let (directory, snapshot) = (self.directory.join(name), self.directory.join("snapshot"));
         self.restart(true, |_history| {
             fs::create_dir(&snapshot).unwrap();
-            let entries = fs::read_dir(&folder).unwrap().map(Result::unwrap);
+            let entries = fs::read_dir(&directory).unwrap().map(Result::unwrap);
             for file in entries.filter(|entry| entry.path().is_file()) {
                 fs::copy(file.path(), snapshot.join(file.file_name())).unwrap();
             }
@@ -261,8 +261,8 @@ impl History<'_> {
         (0..100).for_each(|_request| self.request());
         let is_orderly = self.rng.random();
         self.restart(is_orderly, |_history| {
-            fs::remove_dir_all(&folder).unwrap();
-            fs::rename(&snapshot, &folder).unwrap();
+            fs::remove_dir_all(&directory).unwrap();
+            fs::rename(&snapshot, &directory).unwrap();
         });
     }
 
@@ -275,7 +275,7 @@ impl History<'_> {
             } else {
                 "ssd/items.index"
             };
-            if fs::remove_file(history.folder.join(saved)).is_ok() {
+            if fs::remove_file(history.directory.join(saved)).is_ok() {
                 history.known.clear();
             }
         });
@@ -292,12 +292,12 @@ impl History<'_> {
     }
 
     fn step(&mut self) {
-        let has_two_folders = self.config.persist.is_some() || !self.config.more_flash.is_empty();
+        let has_two_directories = self.config.persist.is_some() || !self.config.more_flash.is_empty();
         match self.rng.random_range(0..12_000) {
             0..5 => self.restart(true, |_history| {}),
             5 => self.restart(false, |_history| {}),
             6 => self.start_without_drive(),
-            7 if has_two_folders && !self.fails.load(Ordering::Relaxed) => self.restore_snapshot(),
+            7 if has_two_directories && !self.fails.load(Ordering::Relaxed) => self.restore_snapshot(),
             8 => self.roll_back(),
             9 | 10 => {
                 let delay = self.rng.random_range(0..2) * 10;
@@ -319,29 +319,29 @@ impl History<'_> {
 /// Set `HEARTH_FLASH_SEEDS` to run more seeds.
 /// They start at `HEARTH_FLASH_FIRST_SEED`, or at 0.
 #[test]
-fn no_client_reads_an_old_value_whatever_drives_folders_and_clocks_do() {
+fn no_client_reads_an_old_value_whatever_drives_directories_and_clocks_do() {
     let seeds = std::env::var("HEARTH_FLASH_SEEDS").map_or(5, |seeds| seeds.parse().unwrap());
     let first = std::env::var("HEARTH_FLASH_FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
     for seed in first..first + seeds {
         let scratch = tempfile::tempdir().unwrap();
-        let folder = scratch.path();
+        let directory = scratch.path();
         ["ssd", "other"]
             .iter()
-            .for_each(|name| fs::create_dir(folder.join(name)).unwrap());
+            .for_each(|name| fs::create_dir(directory.join(name)).unwrap());
         let config = Config {
-            persist: [1, 3, 4].contains(&(seed % 5)).then(|| folder.join("memory")),
+            persist: [1, 3, 4].contains(&(seed % 5)).then(|| directory.join("memory")),
             more_flash: [2, 3]
                 .contains(&(seed % 5))
-                .then(|| drive(&folder.join("other")))
+                .then(|| drive(&directory.join("other")))
                 .into_iter()
                 .collect(),
             flash_optional: seed % 5 == 4,
-            ..config(&folder.join("ssd"))
+            ..config(&directory.join("ssd"))
         };
         let fails = Arc::default();
         let mut history = History {
             seed,
-            folder,
+            directory,
             rng: SmallRng::seed_from_u64(seed),
             talk: try_start(config.clone(), START, &fails).unwrap(),
             config,

@@ -74,10 +74,10 @@ impl Talk {
     }
 
     /// Creates a test node that moves all its items to flash before each command.
-    pub(super) fn on_flash(folder: &Path) -> Self {
+    pub(super) fn on_flash(directory: &Path) -> Self {
         let mut talk = Self::with(|config| {
             config.flash = Some(FlashFile {
-                path: folder.join("items"),
+                path: directory.join("items"),
                 size_bytes: 16 << 20,
             });
         });
@@ -265,6 +265,6 @@ pub(super) fn check_in_memory(conversation: &str) {
 /// Runs a scripted conversation against a new node, and again against a node that keeps its items on flash.
 pub(super) fn check(conversation: &str) {
     Talk::new().play(conversation);
-    let folder = tempfile::tempdir().unwrap();
-    Talk::on_flash(folder.path()).play(conversation);
+    let directory = tempfile::tempdir().unwrap();
+    Talk::on_flash(directory.path()).play(conversation);
 }

@@ -51,8 +51,8 @@ fn the_count_of_examined_keys_keeps_up_with_the_listed_ones() {
 #[test]
 fn forgotten_items_never_return_and_later_ones_stay() {
     for seed in 0..12 {
-        let (folder, mut rng) = (tempfile::tempdir().unwrap(), SmallRng::seed_from_u64(seed));
-        let start = || try_start(config(folder.path()), START, &Arc::default()).unwrap();
+        let (directory, mut rng) = (tempfile::tempdir().unwrap(), SmallRng::seed_from_u64(seed));
+        let start = || try_start(config(directory.path()), START, &Arc::default()).unwrap();
         let (mut talk, mut model) = (start(), BTreeMap::new());
         for step in 0..1500 {
             let prefix = ["a", "ab", "b"][rng.random_range(0..3)];
@@ -147,8 +147,8 @@ fn a_fenced_connection_forgets_nothing() {
 
 #[test]
 fn pipelined_meta_gets_share_their_rounds_of_flash_reads() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut talk = try_start(config(folder.path()), START, &Arc::default()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut talk = try_start(config(directory.path()), START, &Arc::default()).unwrap();
     for key in 0..50 {
         talk.text(&format!("set k{key} 0 0 1\r\nx\r\n"));
     }

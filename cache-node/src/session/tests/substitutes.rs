@@ -77,7 +77,7 @@ impl Machine {
             talk.spill();
             drives.iter().for_each(|drive| drive.close(START.0).unwrap());
         }
-        if let Some(persist) = &talk.node.folder {
+        if let Some(persist) = &talk.node.directory {
             persist.save(&talk.node.store, START, START).unwrap();
         }
         drop(talk);
@@ -165,7 +165,11 @@ fn a_damaged_stamp_file_is_reported_as_damage() {
         fs::write(stamp, "{").unwrap();
         let mut talk = machine.start(&ssd);
         assert_eq!(talk.text("mg key v\r\n"), MISS);
-        let outcome = talk.node.folder.as_ref().map(|folder| folder.restored.outcome);
+        let outcome = talk
+            .node
+            .directory
+            .as_ref()
+            .map(|directory| directory.restored.outcome);
         assert_eq!(outcome, Some("damaged"), "{saves:?}");
     }
 }

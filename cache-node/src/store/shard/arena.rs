@@ -395,8 +395,8 @@ mod tests {
 
     #[test]
     fn memory_in_a_file_is_there_for_every_frame_taken_and_a_full_device_is_a_lower_limit() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("frames");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("frames");
         let file = std::fs::File::create_new(&path).unwrap();
         let mut arena = Arena::new(4096, 8192, 3, Some(MappedFile::new(file).unwrap()));
         while let Some(frame) = arena.take() {
@@ -419,11 +419,11 @@ mod tests {
 
     #[test]
     fn a_refused_frame_is_asked_for_once_a_second_until_it_is_granted() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("frames");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("frames");
         let writable = MappedFile::new(std::fs::File::create_new(&path).unwrap()).unwrap();
         // A file that is open only for reading refuses space, as a full device does.
-        let other = folder.path().join("full");
+        let other = directory.path().join("full");
         std::fs::write(&other, "").unwrap();
         let mut spare = Some(MappedFile::new(std::fs::File::open(&other).unwrap()).unwrap());
         let mut arena = Arena::new(4096, 16384, 4, Some(writable));

@@ -14,7 +14,7 @@ use crate::connection::{Lines, Response};
 use crate::http::{Answer, PROMPT_MAX, Question, REPLY_TIMEOUT, Secured, Servers};
 use crate::store::StoreError;
 
-/// The folder with the token, the namespace and the CA certificate of the pod's service account.
+/// The directory with the token, the namespace and the CA certificate of the pod's service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// How much longer than its timeout a watch may last before the connection counts as dead.
 const WATCH_MARGIN: Duration = Duration::from_secs(2);

@@ -16,8 +16,8 @@ const HEAD: &str = "hearth coordination store 1 ";
 pub(super) struct File(PathBuf, Disk);
 
 impl File {
-    pub(super) fn in_folder(disk: &Disk, folder: &Path) -> Self {
-        Self(folder.join("coordination.store"), disk.clone())
+    pub(super) fn in_directory(disk: &Disk, directory: &Path) -> Self {
+        Self(directory.join("coordination.store"), disk.clone())
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -46,9 +46,9 @@ impl Saved {
 }
 
 impl Own {
-    /// Opens the built-in coordination store. With a disk and a folder, it is loaded from and saved to that folder.
+    /// Opens the built-in coordination store. With a disk and a directory, it is loaded from and saved to that directory.
     pub fn open(saved_in: Option<(&Disk, &Path)>) -> Self {
-        let file = saved_in.map(|(disk, folder)| File::in_folder(disk, folder));
+        let file = saved_in.map(|(disk, directory)| File::in_directory(disk, directory));
         let saved = file.as_ref().and_then(File::read);
         Self::with(saved.unwrap_or_else(Table::after_all_earlier), file)
     }
@@ -167,8 +167,8 @@ pub(crate) mod moving {
     pub struct TableFile(Option<File>);
 
     impl TableFile {
-        pub fn new(disk: &Disk, folder: Option<&Path>) -> Self {
-            Self(folder.map(|folder| File::in_folder(disk, folder)))
+        pub fn new(disk: &Disk, directory: Option<&Path>) -> Self {
+            Self(directory.map(|directory| File::in_directory(disk, directory)))
         }
 
         /// `None` if the file is missing or corrupt.

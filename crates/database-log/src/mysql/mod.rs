@@ -1,6 +1,6 @@
 //! Follows the binary log of MySQL or MariaDB, as a replica does.
 //!
-//! Each router reads the log itself and saves its position in the state folder. Deleting a key twice does no
+//! Each router reads the log itself and saves its position in the state directory. Deleting a key twice does no
 //! harm. After a failover, the router resumes after the last GTID that it knows.
 
 mod catalog;
@@ -49,7 +49,7 @@ const END_CHECK: Duration = Duration::from_millis(500);
 const END_CHECKS_PER_BACKLOG: usize = 20;
 /// The longest wait for the first answer on a new connection.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The file in the state folder that holds the saved binlog position.
+/// The file in the state directory that holds the saved binlog position.
 const POSITION_FILE: &str = "database-position.json";
 /// MySQL's error code when it cannot send the log from the requested position, because it was purged or never
 /// existed there.

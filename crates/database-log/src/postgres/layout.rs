@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, Relation};
 use super::plugin::Plugin;
 
-/// The file in the state folder with the last layout for which all keys are deleted.
+/// The file in the state directory with the last layout for which all keys are deleted.
 pub(super) const FILE: &str = "database-tables.json";
 
 /// A table that holds rows for a rule.

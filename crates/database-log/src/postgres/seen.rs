@@ -18,7 +18,7 @@ use super::connection::{Connection, code};
 use crate::choice::Identity;
 use crate::lsn::Lsn;
 
-/// The file in the state folder that identifies the PostgreSQL server that was last followed.
+/// The file in the state directory that identifies the PostgreSQL server that was last followed.
 pub(super) const FILE: &str = "database-server.json";
 /// The most log that a shutdown checkpoint takes, with a page header. A reader can have seen it.
 const CHECKPOINT_MAX_BYTES: u64 = 160;

@@ -106,12 +106,12 @@ impl Files for ProcessFiles {
         })
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
         self.access(Access::Read, |disk| {
-            found(disk.folders.get(folder))?;
-            let all = disk.files.keys().chain(&disk.folders);
+            found(disk.directories.get(directory))?;
+            let all = disk.files.keys().chain(&disk.directories);
             let mut paths: Vec<_> = all
-                .filter(|path| path.parent() == Some(folder))
+                .filter(|path| path.parent() == Some(directory))
                 .cloned()
                 .collect();
             paths.sort();
@@ -148,19 +148,19 @@ impl Files for ProcessFiles {
 
     fn remove_folder(&self, path: &Path) -> io::Result<()> {
         self.access(Access::Shrink, |disk| {
-            found(disk.folders.get(path))?;
+            found(disk.directories.get(path))?;
             disk.files.retain(|file, _| !file.starts_with(path));
-            disk.folders.retain(|folder| !folder.starts_with(path));
+            disk.directories.retain(|directory| !directory.starts_with(path));
             Ok(())
         })
     }
 
     fn create_folder(&self, path: &Path) -> io::Result<()> {
-        if self.access(Access::Read, |disk| Ok(disk.folders.contains(path)))? {
+        if self.access(Access::Read, |disk| Ok(disk.directories.contains(path)))? {
             return Ok(());
         }
         self.access(Access::Grow, |disk| {
-            disk.folders.extend(path.ancestors().map(Path::to_owned));
+            disk.directories.extend(path.ancestors().map(Path::to_owned));
             Ok(())
         })
     }

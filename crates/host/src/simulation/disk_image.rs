@@ -19,11 +19,11 @@ pub enum DiskState {
     Full,
 }
 
-/// The files and folders of a machine.
+/// The files and directories of a machine.
 #[derive(Debug, Clone, Default)]
 pub struct DiskImage {
     pub(super) files: BTreeMap<PathBuf, File>,
-    pub(super) folders: BTreeSet<PathBuf>,
+    pub(super) directories: BTreeSet<PathBuf>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -60,7 +60,10 @@ impl DiskImage {
     }
 
     pub(super) fn create(&mut self, path: &Path) -> io::Result<&mut File> {
-        if !path.parent().is_some_and(|folder| self.folders.contains(folder)) {
+        if !path
+            .parent()
+            .is_some_and(|directory| self.directories.contains(directory))
+        {
             return Err(ErrorKind::NotFound.into());
         }
         Ok(self.files.entry(path.to_owned()).or_default())

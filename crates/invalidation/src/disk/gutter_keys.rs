@@ -1,7 +1,7 @@
 //! The keys that were written to a failover child, the gutter. The gutter must forget such a key when it is
 //! next written elsewhere, or a later outage would return the old value.
 //!
-//! A key is recorded, and saved in the state folder, before its write is sent.
+//! A key is recorded, and saved in the state directory, before its write is sent.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -81,14 +81,14 @@ pub struct GutterWrite<'k> {
 }
 
 impl GutterKeys {
-    /// Starts with the keys that an earlier process left in the state folder, which must be locked.
-    pub(crate) fn open(folder: Option<&Path>, sync: SyncPolicy, disk: &Disk) -> Result<Self, SpoolError> {
-        let Some(folder) = folder else {
+    /// Starts with the keys that an earlier process left in the state directory, which must be locked.
+    pub(crate) fn open(directory: Option<&Path>, sync: SyncPolicy, disk: &Disk) -> Result<Self, SpoolError> {
+        let Some(directory) = directory else {
             return Ok(Self::default());
         };
-        let opened = KeyFile::open_at_start(folder, "gutter", sync.survives(), disk);
+        let opened = KeyFile::open_at_start(directory, "gutter", sync.survives(), disk);
         let (file, mut found) = opened.map_err(|source| SpoolError::Io {
-            path: folder.join("gutter.keys"),
+            path: directory.join("gutter.keys"),
             source,
         })?;
         let has_keys = AtomicBool::new(!found.is_empty());
@@ -322,11 +322,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_first_write_of_a_key_waits_for_the_disk_and_a_restart_knows_the_key() {
-        let (folder, disk) = (
+        let (directory, disk) = (
             tempfile::tempdir().expect("a folder"),
             Disk::start().expect("a thread"),
         );
-        let start = || GutterKeys::open(Some(folder.path()), SyncPolicy::Each, &disk).expect("a file");
+        let start = || GutterKeys::open(Some(directory.path()), SyncPolicy::Each, &disk).expect("a file");
         let keys = start();
         let waits = |key| keys.begin(key, GUTTER, || {}).is_some_and(|write| write.waits());
         let writes = async {

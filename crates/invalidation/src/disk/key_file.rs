@@ -1,4 +1,4 @@
-//! A set of keys that is stored in a file of the state folder, in the same record format as pending deletes.
+//! A set of keys that is stored in a file of the state directory, in the same record format as pending deletes.
 //!
 //! Changes are buffered, and [`KeyFile::run`] appends them in batches on the disk thread.
 
@@ -59,18 +59,18 @@ impl fmt::Debug for KeyFile {
 }
 
 impl KeyFile {
-    /// Opens the set `name` in a folder that this process has locked, and returns its keys.
+    /// Opens the set `name` in a directory that this process has locked, and returns its keys.
     ///
     /// # Errors
     /// The file cannot be read or rewritten.
     pub async fn open(
-        folder: &Path,
+        directory: &Path,
         name: &str,
         survives: Survives,
         disk: &Disk,
     ) -> io::Result<(Self, Keys)> {
-        let (folder, name, own) = (folder.to_owned(), name.to_owned(), disk.clone());
-        disk.run(move |files| Self::load(&folder, &name, survives, own, files))
+        let (directory, name, own) = (directory.to_owned(), name.to_owned(), disk.clone());
+        disk.run(move |files| Self::load(&directory, &name, survives, own, files))
             .await
     }
 
@@ -79,27 +79,27 @@ impl KeyFile {
     /// # Errors
     /// The file cannot be read or rewritten.
     pub(crate) fn open_at_start(
-        folder: &Path,
+        directory: &Path,
         name: &str,
         survives: Survives,
         disk: &Disk,
     ) -> io::Result<(Self, Keys)> {
-        Self::load(folder, name, survives, disk.clone(), disk.files())
+        Self::load(directory, name, survives, disk.clone(), disk.files())
     }
 
     /// Like [`KeyFile::open_at_start`]. A missing file is created only by the first change.
     pub(crate) fn open_without_creating(
-        folder: &Path,
+        directory: &Path,
         name: &str,
         survives: Survives,
         disk: &Disk,
     ) -> io::Result<(Self, Keys)> {
-        let place = Place::new(folder, name, survives);
+        let place = Place::new(directory, name, survives);
         match disk.files().read(&place.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Ok((Self::at(place, disk.clone(), 0), Keys::new()))
             }
-            _ => Self::open_at_start(folder, name, survives, disk),
+            _ => Self::open_at_start(directory, name, survives, disk),
         }
     }
 
@@ -115,14 +115,14 @@ impl KeyFile {
     }
 
     fn load(
-        folder: &Path,
+        directory: &Path,
         name: &str,
         survives: Survives,
         disk: Disk,
         files: &dyn Files,
     ) -> io::Result<(Self, Keys)> {
-        let place = Place::new(folder, name, survives);
-        let (keys, opened_bytes) = match files.create_folder(folder) {
+        let place = Place::new(directory, name, survives);
+        let (keys, opened_bytes) = match files.create_folder(directory) {
             Err(error) if takes_no_writes(&error) => Default::default(),
             created => created.and_then(|()| place.compact(files))?,
         };
@@ -222,9 +222,9 @@ const fn inserted(key: &[u8]) -> Record<'_> {
 }
 
 impl Place {
-    fn new(folder: &Path, name: &str, survives: Survives) -> Self {
+    fn new(directory: &Path, name: &str, survives: Survives) -> Self {
         Self {
-            path: folder.join(format!("{name}.keys")),
+            path: directory.join(format!("{name}.keys")),
             name: name.to_owned(),
             survives,
         }
@@ -283,9 +283,9 @@ mod tests {
 
     use super::{COMPACT_MIN_BYTES, KeyFile};
 
-    async fn open(folder: &Path) -> (KeyFile, String) {
+    async fn open(directory: &Path) -> (KeyFile, String) {
         let disk = Disk::start().expect("a thread");
-        let opened = KeyFile::open(folder, "test", Survives::ProcessCrash, &disk).await;
+        let opened = KeyFile::open(directory, "test", Survives::ProcessCrash, &disk).await;
         let (file, keys) = opened.expect("a file");
         let keys: Vec<_> = keys.iter().map(|key| String::from_utf8_lossy(key)).collect();
         (file, keys.join(","))
@@ -309,30 +309,30 @@ mod tests {
 
     #[tokio::test]
     async fn a_torn_end_costs_one_key_and_damage_stands_for_every_key_at_each_start() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (file, _) = open(folder.path()).await;
+        let directory = tempfile::tempdir().expect("a folder");
+        let (file, _) = open(directory.path()).await;
         running(&file, async {
             for key in ["a", "b", "c", "d"] {
                 assert!(save(&file, key).await);
             }
         })
         .await;
-        let path = folder.path().join("test.keys");
+        let path = directory.path().join("test.keys");
         let mut whole = fs::read(&path).expect("there");
         fs::write(&path, &whole[..whole.len() - 1]).expect("written");
-        assert_eq!(open(folder.path()).await.1, "a,b,c");
+        assert_eq!(open(directory.path()).await.1, "a,b,c");
         let middle = whole.len() - 30;
         whole[middle] ^= 1;
         fs::write(&path, whole).expect("written");
         for _start in 0..2 {
-            assert_eq!(open(folder.path()).await.1, ",a,b");
+            assert_eq!(open(directory.path()).await.1, ",a,b");
         }
     }
 
     #[tokio::test]
     async fn a_file_of_keys_that_come_and_go_stays_small() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (file, _) = open(folder.path()).await;
+        let directory = tempfile::tempdir().expect("a folder");
+        let (file, _) = open(directory.path()).await;
         running(&file, async {
             for _ in 0..10_000 {
                 file.insert(&[b'k'; 200], drop);
@@ -341,25 +341,25 @@ mod tests {
             assert!(save(&file, "first").await && save(&file, "second").await);
         })
         .await;
-        assert!(fs::read(folder.path().join("test.keys")).expect("there").len() < COMPACT_MIN_BYTES);
-        assert_eq!(open(folder.path()).await.1, "first,second");
+        assert!(fs::read(directory.path().join("test.keys")).expect("there").len() < COMPACT_MIN_BYTES);
+        assert_eq!(open(directory.path()).await.1, "first,second");
     }
 
     #[tokio::test]
     async fn the_files_of_an_earlier_release_open() {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/key-sets-1");
         for (name, keys) in [("gutter.keys", "gutter:1"), ("database.keys", "user:7")] {
-            let folder = tempfile::tempdir().expect("a folder");
-            fs::copy(stored.join(name), folder.path().join("test.keys")).expect("copied");
-            assert_eq!(open(folder.path()).await.1, keys);
+            let directory = tempfile::tempdir().expect("a folder");
+            fs::copy(stored.join(name), directory.path().join("test.keys")).expect("copied");
+            assert_eq!(open(directory.path()).await.1, keys);
         }
     }
 
     #[tokio::test]
     async fn a_failed_write_is_reported() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (file, _) = open(folder.path()).await;
-        drop(folder);
+        let directory = tempfile::tempdir().expect("a folder");
+        let (file, _) = open(directory.path()).await;
+        drop(directory);
         running(&file, async { assert!(!save(&file, "k").await) }).await;
     }
 }

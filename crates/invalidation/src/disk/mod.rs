@@ -1,4 +1,4 @@
-//! The files of the `--state` folder.
+//! The files of the `--state` directory.
 
 pub mod gutter_keys;
 pub mod key_file;

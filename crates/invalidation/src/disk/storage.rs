@@ -1,4 +1,4 @@
-//! Loads the ledger from the `--state` folder, and writes its journal there. The functions that take [`Files`]
+//! Loads the ledger from the `--state` directory, and writes its journal there. The functions that take [`Files`]
 //! block.
 //!
 //! Pending deletes are in the segments of [`crate::disk::spool`]. Late writes, patterns and the contents that were seen
@@ -118,7 +118,7 @@ impl Batch {
                     Record::Replayed { sequence: upto }.write(&mut part.bytes);
                     part.settled = part.settled.max(upto);
                 }
-                Change::Converted { folder } => batch.converted.push(folder),
+                Change::Converted { directory } => batch.converted.push(directory),
                 Change::Forgotten { former_id } => batch.forgotten_ids.push(former_id),
             }
         }
@@ -157,7 +157,7 @@ fn saved_doubts(state: &LedgerState) -> SavedDoubts {
     }
 }
 
-/// The result of writing one batch of changes to the state folder.
+/// The result of writing one batch of changes to the state directory.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     number: u64,
@@ -202,7 +202,7 @@ impl Written {
     }
 }
 
-/// The locked state folder and its files of pending deletes.
+/// The locked state directory and its files of pending deletes.
 #[derive(Debug)]
 pub(crate) struct Storage {
     spool: Spool,
@@ -228,11 +228,11 @@ impl Storage {
 
     pub(crate) fn open(
         files: &dyn Files,
-        folder: &Path,
+        directory: &Path,
         sync: SyncPolicy,
         state: &mut LedgerState,
     ) -> Result<(Self, Unassigned), SpoolError> {
-        let mut spool = Spool::open(files, folder)?;
+        let mut spool = Spool::open(files, directory)?;
         let mut storage = Self {
             router_id: spool.router_id(files, host::random::u64())?,
             survives: match sync {
@@ -252,7 +252,7 @@ impl Storage {
             state.journal.disk_bytes += segments.disk_bytes();
             storage.segments.insert(restore(state, recovered), segments);
         }
-        let path = folder.join(DOUBTS_FILE);
+        let path = directory.join(DOUBTS_FILE);
         match read_doubts(files, &path).map_err(spool::at(&path))? {
             Some(saved) => restore_doubts(state, saved),
             None => {
@@ -308,7 +308,7 @@ impl Storage {
             let json = serde_json::to_vec(doubts).expect("all keys of its maps are text");
             // Without the sync, a power failure could leave an empty file, and all servers would be emptied.
             let saved = files.replace(
-                &self.spool.folder.join(DOUBTS_FILE),
+                &self.spool.directory.join(DOUBTS_FILE),
                 &json,
                 Survives::PowerFailure,
             );
@@ -316,9 +316,9 @@ impl Storage {
             written.error = saved.err().map(|error| error.to_string());
         }
         written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();
-        for folder in batch.converted.iter().filter(|_| written.error.is_none()) {
-            if let Err(error) = files.remove_folder(folder) {
-                warn!(path = %folder.display(), %error, "cannot remove old files from the --state directory");
+        for directory in batch.converted.iter().filter(|_| written.error.is_none()) {
+            if let Err(error) = files.remove_folder(directory) {
+                warn!(path = %directory.display(), %error, "cannot remove old files from the --state directory");
             }
         }
         for former in &batch.forgotten_ids {

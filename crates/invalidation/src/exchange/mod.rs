@@ -38,7 +38,7 @@ const STAND_IN_AFTER: Duration = Duration::from_secs(20);
 /// announcements.
 const FEW_KEYS: usize = 4;
 
-/// While whole servers are blocked, all routers together announce a new position of their folders about this often.
+/// While whole servers are blocked, all routers together announce a new position of their directories about this often.
 const POSITION_EVERY: Duration = Duration::from_millis(500);
 
 /// A running router puts its announcement on the cache servers within this time.
@@ -196,7 +196,7 @@ impl Exchange {
             let routers = 1 + self.others.values().filter(|other| other.has_notices()).count();
             state.advance_position(POSITION_EVERY * u32::try_from(routers).unwrap_or(u32::MAX), now);
             next.saved_position = Some(state.journal.position.saved);
-            // An orderly reboot keeps the folder complete, and must empty no server.
+            // An orderly reboot keeps the directory complete, and must empty no server.
             next.boot_id.take_if(|_| self.is_leaving);
         }
         if std::mem::take(&mut self.must_repeat) || next != *self.own {
@@ -287,7 +287,7 @@ impl Exchange {
         state.wakers.statement_changed();
     }
 
-    /// Takes over the pending deletes of all processes of the router `former`, whose state folder this one has.
+    /// Takes over the pending deletes of all processes of the router `former`, whose state directory this one has.
     pub(crate) fn succeed(&mut self, state: &mut LedgerState, former: &str, now: Instant) {
         let ended = self
             .others
@@ -498,7 +498,7 @@ impl Exchange {
         gone
     }
 
-    /// The announcement of a running process other than `process` that has the same state folder.
+    /// The announcement of a running process other than `process` that has the same state directory.
     fn successor(&self, process: &str, sessions: &BTreeSet<&String>) -> Option<&Statement> {
         let of = |process: &str| self.others.get(process).map(|other| &other.statement);
         let router = &of(process)?.router;

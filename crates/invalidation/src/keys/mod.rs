@@ -1,4 +1,4 @@
-//! Keys and sets of keys, which the other folders keep, announce and save.
+//! Keys and sets of keys, which the other directories keep, announce and save.
 
 mod packed;
 

@@ -88,7 +88,7 @@ impl Records {
         })
     }
 
-    /// Whether this process has a session, or a later one with the same state folder has.
+    /// Whether this process has a session, or a later one with the same state directory has.
     pub(crate) fn has_reader_like(&self, process: &str) -> bool {
         let router = process.split('-').next();
         self.readers

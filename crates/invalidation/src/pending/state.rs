@@ -56,7 +56,7 @@ impl Wakers {
     }
 }
 
-/// A change to the pending deletes that must be written to the state folder.
+/// A change to the pending deletes that must be written to the state directory.
 #[derive(Debug)]
 pub(crate) enum Change {
     Added {
@@ -69,12 +69,12 @@ pub(crate) enum Change {
         account: usize,
         upto: u64,
     },
-    /// The pending deletes of this folder in the old format 1 have all been queued in the new format, so the
-    /// folder can be removed.
+    /// The pending deletes of this directory in the old format 1 have all been queued in the new format, so the
+    /// directory can be removed.
     Converted {
-        folder: PathBuf,
+        directory: PathBuf,
     },
-    /// A former id of the folder is succeeded, or belongs to a running router.
+    /// A former id of the directory is succeeded, or belongs to a running router.
     Forgotten {
         former_id: String,
     },
@@ -692,8 +692,8 @@ impl LedgerState {
         self.save(Change::Forgotten { former_id });
     }
 
-    pub(crate) fn converted(&mut self, folder: PathBuf) {
-        self.save(Change::Converted { folder });
+    pub(crate) fn converted(&mut self, directory: PathBuf) {
+        self.save(Change::Converted { directory });
     }
 
     /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.

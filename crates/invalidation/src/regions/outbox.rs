@@ -86,7 +86,7 @@ pub struct Outbox {
 
 impl Outbox {
     /// Sets the size limit of all queues, and loads the deletes that an earlier process has left in `state`. That
-    /// folder must be locked.
+    /// directory must be locked.
     pub fn open(
         &self,
         limit_bytes: u64,
@@ -94,12 +94,12 @@ impl Outbox {
         sync: SyncPolicy,
     ) -> Result<(), SpoolError> {
         self.limit_bytes.get_or_init(|| limit_bytes);
-        let Some((folder, disk)) = state else {
+        let Some((directory, disk)) = state else {
             return Ok(());
         };
-        let opened = KeyFile::open_without_creating(folder, FILE, sync.survives(), disk);
+        let opened = KeyFile::open_without_creating(directory, FILE, sync.survives(), disk);
         let (file, mut names) = opened.map_err(|source| SpoolError::Io {
-            path: folder.join(format!("{FILE}.keys")),
+            path: directory.join(format!("{FILE}.keys")),
             source,
         })?;
         if names.remove(EVERY_KEY) {

@@ -186,13 +186,13 @@ mod tests {
     #[test]
     fn stored_deletes_are_loaded_and_outlast_their_pool_for_a_while() {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/regions-1");
-        let (folder, disk) = (
+        let (directory, disk) = (
             tempfile::tempdir().expect("a folder"),
             Disk::start().expect("a thread"),
         );
-        fs::copy(stored.join("regions.keys"), folder.path().join("regions.keys")).expect("copied");
+        fs::copy(stored.join("regions.keys"), directory.path().join("regions.keys")).expect("copied");
         let outbox = Outbox::default();
-        (outbox.open(1 << 20, Some((folder.path(), &disk)), SyncPolicy::Each)).expect("it opens");
+        (outbox.open(1 << 20, Some((directory.path(), &disk)), SyncPolicy::Each)).expect("it opens");
         let mut since = BTreeMap::new();
         outbox.drop_orphans(&[], &mut since);
         assert_eq!(

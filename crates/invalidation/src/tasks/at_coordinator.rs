@@ -46,7 +46,7 @@ pub(crate) struct Announcer {
     /// so on the servers. So they count even after the coordinator has forgotten them.
     unseen: BTreeSet<String>,
     /// The former ids whose notices this process has taken over, each with the version of its announcement that says
-    /// so. The folder keeps them until the coordinator has that version.
+    /// so. The directory keeps them until the coordinator has that version.
     succeeded: Vec<(String, u64)>,
 }
 

@@ -99,7 +99,7 @@ impl Cluster {
         self.is_out_of_touch(now) && self.informed_at.get().is_none_or(is_long_ago)
     }
 
-    /// Whether a process is this one, or an earlier one with the same `--state` folder.
+    /// Whether a process is this one, or an earlier one with the same `--state` directory.
     pub(crate) fn is_own(&self, process: &str) -> bool {
         let router = &self.ledger.router_id;
         process == self.membership.process

@@ -142,7 +142,7 @@ pub(crate) fn sight(
 }
 
 impl Ledger {
-    /// Fails if this router has an empty state folder, and has not read its cluster's record yet. Only the record
+    /// Fails if this router has an empty state directory, and has not read its cluster's record yet. Only the record
     /// shows whether the server at `address` belongs to another application, so the router must not delete there.
     pub(crate) fn expect_own_contents(&self, address: &Address) -> io::Result<()> {
         let has_records = !self.in_force.lock().0.kinds.is_empty();

@@ -1,4 +1,4 @@
-//! The tasks that connect to servers and to the coordinator. The other folders decide what they do.
+//! The tasks that connect to servers and to the coordinator. The other directories decide what they do.
 
 pub(crate) mod at_coordinator;
 pub(crate) mod clearer;

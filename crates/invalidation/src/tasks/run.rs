@@ -41,7 +41,7 @@ enum Role {
 
 impl Ledger {
     /// Does all the ledger's work until `ended` is true. It needs a runtime with local tasks. At the end, it saves
-    /// what is left and unlocks the folder.
+    /// what is left and unlocks the directory.
     pub async fn run(self: Arc<Self>, cluster: Option<Membership>, mut ended: watch::Receiver<bool>) {
         let writer = self
             .storage
@@ -77,7 +77,7 @@ impl Ledger {
             // These have a batch of their own, because the disk may still lack the room for them.
             self.state.lock().save_refused();
             writer.write_batch(&self).await;
-            // Wait for a disk write that is still running, because it holds the lock on the state folder.
+            // Wait for a disk write that is still running, because it holds the lock on the state directory.
             writer.disk.run(|_| ()).await;
         }
         if let (Some(cluster), Some(mut announcer), Some(poller)) = (cluster, announcer, poller) {

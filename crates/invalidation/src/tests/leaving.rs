@@ -52,8 +52,8 @@ impl Store for Overtaken {
 
 #[test]
 fn the_last_announcement_replaces_one_that_was_still_under_way() {
-    let folder = TempDir::new().unwrap();
-    let ledger = open_with(folder.path(), Some(Marks::Durable)).unwrap();
+    let directory = TempDir::new().unwrap();
+    let ledger = open_with(directory.path(), Some(Marks::Durable)).unwrap();
     ledger.miss(&Server::for_tests("a:1"), b"newest");
     let runtime = Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! Tests of loading pending deletes from the state folder, after a restart and from earlier releases.
+//! Tests of loading pending deletes from the state directory, after a restart and from earlier releases.
 
 mod leaving;
 
@@ -23,15 +23,15 @@ use crate::{
     Scope, SpoolError, SyncPolicy,
 };
 
-fn try_open(folder: &Path) -> Result<Arc<Ledger>, SpoolError> {
-    open_with(folder, None)
+fn try_open(directory: &Path) -> Result<Arc<Ledger>, SpoolError> {
+    open_with(directory, None)
 }
 
-fn open_with(folder: &Path, marks: Option<Marks>) -> Result<Arc<Ledger>, SpoolError> {
-    Ledger::open(config(folder, marks))
+fn open_with(directory: &Path, marks: Option<Marks>) -> Result<Arc<Ledger>, SpoolError> {
+    Ledger::open(config(directory, marks))
 }
 
-fn config(folder: &Path, marks: Option<Marks>) -> LedgerConfig {
+fn config(directory: &Path, marks: Option<Marks>) -> LedgerConfig {
     LedgerConfig {
         limits: BacklogConfig {
             limit_bytes: 1 << 20,
@@ -43,14 +43,14 @@ fn config(folder: &Path, marks: Option<Marks>) -> LedgerConfig {
         own_keys: OwnKeys::default(),
         tls: Tls::default(),
         sync: SyncPolicy::Off,
-        folder: Some(folder.to_owned()),
+        folder: Some(directory.to_owned()),
         disk: Disk::start().expect("a thread"),
     }
 }
 
 /// Opens a ledger whose replicated pool `main` has these servers.
-fn open(folder: &Path, servers: &[&str]) -> Arc<Ledger> {
-    let ledger = try_open(folder).expect("a usable folder");
+fn open(directory: &Path, servers: &[&str]) -> Arc<Ledger> {
+    let ledger = try_open(directory).expect("a usable folder");
     let servers = servers.iter().map(|server| Server::for_tests(server)).collect();
     let replicated = vec![ReplicatedPool {
         name: "main".to_owned(),
@@ -63,7 +63,7 @@ fn open(folder: &Path, servers: &[&str]) -> Arc<Ledger> {
     ledger
 }
 
-/// Saves the entries and unlocks the folder, without contacting a server.
+/// Saves the entries and unlocks the directory, without contacting a server.
 fn close(ledger: Arc<Ledger>) {
     let runtime = Builder::new_current_thread()
         .enable_all()
@@ -87,7 +87,7 @@ fn may_read(ledger: &Ledger, server: &str, key: &str) -> bool {
 }
 
 /// Writes one server's file in format 1.
-fn write_format_1(folder: &Path, server: &str, keys: &[&str]) {
+fn write_format_1(directory: &Path, server: &str, keys: &[&str]) {
     let (mut bytes, replica) = (Vec::new(), server.as_bytes());
     Record::Of { replica }.write(&mut bytes);
     for (sequence, key) in (1..).zip(keys) {
@@ -99,22 +99,22 @@ fn write_format_1(folder: &Path, server: &str, keys: &[&str]) {
         }
         .write(&mut bytes);
     }
-    let folder = folder.join(server.replace('\0', "."));
-    fs::create_dir_all(&folder).expect("a folder");
-    fs::write(folder.join("00000001.debt"), bytes).expect("written");
+    let directory = directory.join(server.replace('\0', "."));
+    fs::create_dir_all(&directory).expect("a folder");
+    fs::write(directory.join("00000001.debt"), bytes).expect("written");
 }
 
-/// Copies a state folder that an earlier release wrote into a temporary folder. See
+/// Copies a state directory that an earlier release wrote into a temporary directory. See
 /// `tests/stored/router/README.md`.
 fn stored(name: &str) -> TempDir {
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     copy(
         &Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../tests/stored/router")
             .join(name),
-        folder.path(),
+        directory.path(),
     );
-    folder
+    directory
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -131,8 +131,8 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn keys_patterns_and_all_are_there_after_a_restart() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    let ledger = open(directory.path(), &["h:1", "h:2"]);
     let (first, second) = (Server::for_tests("h:1"), Server::for_tests("h:2"));
     drop(ledger.record(&first, Scope::Key(b"k".as_slice().into())));
     drop(ledger.record(
@@ -141,7 +141,7 @@ fn keys_patterns_and_all_are_there_after_a_restart() {
     ));
     drop(ledger.record(&second, Scope::All));
     close(ledger);
-    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    let ledger = open(directory.path(), &["h:1", "h:2"]);
     assert_eq!(
         ["k", "user:1", "other"].map(|key| may_read(&ledger, "h:1", key)),
         [false, false, true]
@@ -151,60 +151,64 @@ fn keys_patterns_and_all_are_there_after_a_restart() {
 
 #[test]
 fn a_damaged_file_of_doubts_empties_the_servers_once_and_a_newer_one_is_refused() {
-    let folder = TempDir::new().expect("a scratch folder");
-    let path = folder.path().join("doubts.json");
+    let directory = TempDir::new().expect("a scratch folder");
+    let path = directory.path().join("doubts.json");
     fs::write(&path, r#"{"format":1,"serv"#).expect("written");
-    close(open(folder.path(), &["h:1"]));
-    let ledger = open(folder.path(), &["h:1", "h:2"]);
+    close(open(directory.path(), &["h:1"]));
+    let ledger = open(directory.path(), &["h:1", "h:2"]);
     assert_eq!(
         ["h:1", "h:2"].map(|server| may_read(&ledger, server, "k")),
         [false, true]
     );
     close(ledger);
     fs::write(&path, r#"{"format":2}"#).expect("written");
-    let error = try_open(folder.path()).expect_err("it is not known");
+    let error = try_open(directory.path()).expect_err("it is not known");
     assert!(error.to_string().contains("format 2"), "{error}");
 }
 
 #[test]
 fn pending_deletes_of_format_1_are_converted_when_their_server_is_in_a_pool() {
-    let folder = TempDir::new().expect("a scratch folder");
-    write_format_1(folder.path(), "main\0b", &["k1", "k2", "k3"]);
-    write_format_1(folder.path(), "main\0gone", &["k4"]);
+    let directory = TempDir::new().expect("a scratch folder");
+    write_format_1(directory.path(), "main\0b", &["k1", "k2", "k3"]);
+    write_format_1(directory.path(), "main\0gone", &["k4"]);
     for start in 1..3 {
-        let ledger = open(folder.path(), &["a=h:1", "b=h:2"]);
+        let ledger = open(directory.path(), &["a=h:1", "b=h:2"]);
         assert_eq!(
             ["h:1", "h:2"].map(|server| pending(&ledger, server).len()),
             [0, 3],
             "start {start}"
         );
         close(ledger);
-        assert!(!folder.path().join("main.b").exists(), "converted");
-        assert!(folder.path().join("main.gone").exists(), "it may come back");
+        assert!(!directory.path().join("main.b").exists(), "converted");
+        assert!(directory.path().join("main.gone").exists(), "it may come back");
     }
     assert_eq!(
-        pending(&open(folder.path(), &["a=h:1", "gone=h:3"]), "h:3").len(),
+        pending(&open(directory.path(), &["a=h:1", "gone=h:3"]), "h:3").len(),
         1
     );
 }
 
 #[test]
 fn files_of_format_1_stay_while_the_new_ones_cannot_be_written() {
-    let folder = TempDir::new().expect("a scratch folder");
-    write_format_1(folder.path(), "main\0b", &["k1"]);
-    // Make saving fail, by putting a file where the server's folder must be created.
-    fs::write(folder.path().join(crate::disk::spool::folder_name("h:2")), "").expect("written");
-    close(open(folder.path(), &["a=h:1", "b=h:2"]));
-    assert!(folder.path().join("main.b").exists());
+    let directory = TempDir::new().expect("a scratch folder");
+    write_format_1(directory.path(), "main\0b", &["k1"]);
+    // Make saving fail, by putting a file where the server's directory must be created.
+    fs::write(
+        directory.path().join(crate::disk::spool::directory_name("h:2")),
+        "",
+    )
+    .expect("written");
+    close(open(directory.path(), &["a=h:1", "b=h:2"]));
+    assert!(directory.path().join("main.b").exists());
 }
 
 #[test]
 fn what_earlier_releases_stored_opens_whole() {
     for name in ["format-1", "format-2", "coordinator-records-1"] {
-        let folder = stored(name);
-        let id = fs::read_to_string(folder.path().join("router-id")).expect("there");
+        let directory = stored(name);
+        let id = fs::read_to_string(directory.path().join("router-id")).expect("there");
         for start in 1..3 {
-            let ledger = open(folder.path(), &["a=127.0.0.1:26001", "b=127.0.0.1:26002"]);
+            let ledger = open(directory.path(), &["a=127.0.0.1:26001", "b=127.0.0.1:26002"]);
             assert_eq!(ledger.router_id, id, "{name}");
             let expected = [
                 BTreeSet::new(),
@@ -219,9 +223,9 @@ fn what_earlier_releases_stored_opens_whole() {
 
 #[test]
 fn stored_doubts_open_whole() {
-    let folder = stored("doubts-1");
+    let directory = stored("doubts-1");
     for start in 1..3 {
-        let ledger = open(folder.path(), &[]);
+        let ledger = open(directory.path(), &[]);
         for server in ["127.0.0.1:26001", "127.0.0.1:26002"] {
             let number = ledger.replica(&Server::for_tests(server)).number;
             let state = ledger.state.lock();
@@ -242,12 +246,12 @@ fn stored_doubts_open_whole() {
 #[test]
 fn late_writes_of_an_earlier_process_close_no_server() {
     for has_old_router in [false, true] {
-        let folder = TempDir::new().expect("a scratch folder");
+        let directory = TempDir::new().expect("a scratch folder");
         let late =
             r#"{"writes": {"connection": null, "keys": ["user:7"]}, "sent_to": null, "since_unix": 0}"#;
         let doubts = format!(r#"{{"format": 1, "servers": {{"127.0.0.1:26001": {{"late": [{late}]}}}}}}"#);
-        fs::write(folder.path().join("doubts.json"), doubts).expect("a writable folder");
-        let ledger = open_with(folder.path(), Some(Marks::Durable)).expect("a usable folder");
+        fs::write(directory.path().join("doubts.json"), doubts).expect("a writable folder");
+        let ledger = open_with(directory.path(), Some(Marks::Durable)).expect("a usable folder");
         let store = Arc::new(Own::open(None));
         let own_mark = format!("pending/{}/127.0.0.1:26001", ledger.router_id);
         let mut records = vec![(own_mark, r#"{"by": "this router before its upgrade"}"#)];
@@ -284,9 +288,9 @@ fn late_writes_of_an_earlier_process_close_no_server() {
 #[test]
 fn a_directory_keeps_its_former_ids_until_they_are_forgotten() {
     use crate::internal::{disown, former_ids, open_at};
-    let folder = TempDir::new().expect("a scratch folder");
+    let directory = TempDir::new().expect("a scratch folder");
     let boot =
-        |home| open_at(config(folder.path(), Some(Marks::Durable)), Some(home)).expect("a usable folder");
+        |home| open_at(config(directory.path(), Some(Marks::Durable)), Some(home)).expect("a usable folder");
     let mut ids = Vec::new();
     for home in ["a", "b", "c"] {
         let ledger = boot(home);

@@ -236,8 +236,8 @@ mod tests {
 
     #[test]
     fn a_change_needs_a_token_where_others_can_reach_the_port() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
         std::fs::write(&file, SECRET).unwrap();
         let access = Access {
             token: Some(Token::new(&file).unwrap()),

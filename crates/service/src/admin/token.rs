@@ -89,8 +89,8 @@ mod tests {
 
     #[test]
     fn a_token_is_validated_and_reread_from_its_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
         assert!(Token::new(&file).is_err(), "there is no such file");
         for unfit in ["", "short", "with blanks in the middle"] {
             std::fs::write(&file, unfit).unwrap();

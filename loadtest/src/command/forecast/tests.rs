@@ -198,7 +198,7 @@ fn a_recording_reads_the_same_when_it_is_compressed_or_saved_again() {
         };
         text.lines().map(line).collect::<String>()
     };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (form, bytes) in [
         ("as written", text.clone().into_bytes()),
         ("gzip", packed.finish().unwrap()),
@@ -216,7 +216,7 @@ fn a_recording_reads_the_same_when_it_is_compressed_or_saved_again() {
                 .collect(),
         ),
     ] {
-        let file = folder.path().join("recording.csv");
+        let file = directory.path().join("recording.csv");
         std::fs::write(&file, bytes).unwrap();
         let Recorded {
             trace, about, seen, ..

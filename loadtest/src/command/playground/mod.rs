@@ -51,13 +51,13 @@ fn on_this_machine(text: &str) -> Result<SocketAddr, String> {
 
 /// Runs the cluster until the user ends it.
 pub(crate) fn main(args: &PlaygroundArgs) -> Exit {
-    match in_own_folder(args) {
+    match in_own_directory(args) {
         Ok(()) => Exit::Pass,
         Err(why) => refuse(&why, Exit::RunError),
     }
 }
 
-fn in_own_folder(args: &PlaygroundArgs) -> Result<(), String> {
+fn in_own_directory(args: &PlaygroundArgs) -> Result<(), String> {
     let clients = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     let listeners = [("--port", clients), ("--admin", args.admin)].map(|(option, address)| {
         TcpListener::bind(address).map_err(|error| cannot_listen(option, address, &error))
@@ -73,20 +73,20 @@ fn in_own_folder(args: &PlaygroundArgs) -> Result<(), String> {
         std::process::id(),
         clock::unix_now().as_micros()
     );
-    let folder = std::env::temp_dir().join(name);
-    let made = DirBuilder::new().mode(0o700).create(&folder);
-    made.map_err(|error| format!("cannot create the directory {}: {error}", folder.display()))?;
+    let directory = std::env::temp_dir().join(name);
+    let made = DirBuilder::new().mode(0o700).create(&directory);
+    made.map_err(|error| format!("cannot create the directory {}: {error}", directory.display()))?;
     let ended = runtime.block_on(async {
         let mut processes = Vec::new();
-        let ended = until_a_signal(play(args, &folder, &mut processes)).await;
+        let ended = until_a_signal(play(args, &directory, &mut processes)).await;
         // The router was started last, and ends first.
         while let Some(process) = processes.pop() {
             process.kill().await;
         }
         ended
     });
-    // The folder has only logs and the router's state. Nothing depends on its removal.
-    let _ = std::fs::remove_dir_all(&folder);
+    // The directory has only logs and the router's state. Nothing depends on its removal.
+    let _ = std::fs::remove_dir_all(&directory);
     ended
 }
 
@@ -103,14 +103,14 @@ async fn until_a_signal(work: impl Future<Output = Result<(), String>>) -> Resul
 }
 
 /// Starts the cluster and sends traffic to it. Each process is put into `processes`.
-async fn play(args: &PlaygroundArgs, folder: &Path, processes: &mut Vec<Process>) -> Result<(), String> {
+async fn play(args: &PlaygroundArgs, directory: &Path, processes: &mut Vec<Process>) -> Result<(), String> {
     let start = async |program, name: &str, options: &[&str]| {
         let words = ["-l", "127.0.0.1", "-t", "1"].iter().chain(options);
         let words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
         let started = Process::start(
             &Program::Own(program),
             &words,
-            &folder.join(format!("{name}.log")),
+            &directory.join(format!("{name}.log")),
         )
         .await;
         started.map_err(|error| error.to_string())
@@ -126,7 +126,7 @@ async fn play(args: &PlaygroundArgs, folder: &Path, processes: &mut Vec<Process>
     let (port, admin, state) = (
         args.port.to_string(),
         args.admin.to_string(),
-        folder.join("state"),
+        directory.join("state"),
     );
     let pool = named(&servers)[..IN_POOL].join(",");
     let options = [

@@ -18,7 +18,7 @@ pub(super) type Planned = (Scenario, Option<Prepared>);
 pub(super) struct Measured {
     /// The cold runs, and then the warm one.
     pub(super) groups: Vec<Runs>,
-    folder: Option<Artefacts>,
+    directory: Option<Artefacts>,
     /// The cost of the cold change with each hash, and that of the warm one.
     pub(super) cold: Vec<(String, Cost)>,
     pub(super) warm: Cost,
@@ -28,21 +28,21 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// Unless this is a dry run, the runs write their files into a new folder.
+    /// Unless this is a dry run, the runs write their files into a new directory.
     pub(super) fn carry_out(args: &ResizeArgs, runs: Vec<Planned>, is_simulated: bool) -> Result<Self, Exit> {
         for (scenario, _) in &runs {
             check_options("resize", scenario)?;
         }
 
         let toml = &runs[runs.len() - 1].0.toml;
-        let folder = (!args.dry_run).then(|| Artefacts::create(&args.out, &args.name(), toml));
-        let folder = folder
+        let directory = (!args.dry_run).then(|| Artefacts::create(&args.out, &args.name(), toml));
+        let directory = directory
             .transpose()
             .map_err(|error| refuse(&error, Exit::RunError))?;
         let (mut groups, mut costs) = (Vec::new(), Vec::new());
         for (scenario, prepared) in runs {
-            let outcome = match (folder.as_ref().filter(|_| !is_simulated), prepared) {
-                (Some(folder), prepared) => run::in_one_line(&scenario, prepared, folder.folder())?,
+            let outcome = match (directory.as_ref().filter(|_| !is_simulated), prepared) {
+                (Some(directory), prepared) => run::in_one_line(&scenario, prepared, directory.folder())?,
                 (None, Some(prepared)) => run::simulate_prepared(&scenario, prepared)?,
                 (None, None) => run::simulate(&scenario)?,
             };
@@ -67,7 +67,7 @@ impl Measured {
             warning: warm_run.caveat(Caveat::StillFilling).map(str::to_owned),
             notes: notes.map(|(_, text)| text.to_owned()).collect(),
             groups,
-            folder,
+            directory,
             cold: costs,
             warm,
         })
@@ -79,7 +79,7 @@ impl Measured {
 
     /// Returns the line that names the report. A dry run has none.
     pub(super) fn write_report(&self, page: impl FnOnce() -> String) -> Result<Option<String>, Exit> {
-        let Some(path) = self.folder.as_ref().map(Artefacts::report_html) else {
+        let Some(path) = self.directory.as_ref().map(Artefacts::report_html) else {
             return Ok(None);
         };
         report::write(&path, &page()).map_err(|error| refuse(&error, Exit::RunError))?;
@@ -105,7 +105,7 @@ impl Measured {
         let notes =
             runs.map(|runs| [runs.warning.as_slice(), runs.lateness().as_slice(), &runs.notes].concat());
         let report = runs
-            .and_then(|runs| runs.folder.as_ref())
+            .and_then(|runs| runs.directory.as_ref())
             .map(Artefacts::report_html);
         json!({
             "simulated": runs.map(|runs| runs.groups[0].runs[0].simulated),

@@ -340,11 +340,11 @@ fn machine_bytes() -> Option<u64> {
     Some(service::cgroup::memory_limit_bytes().map_or(total, |limit| limit.min(total)))
 }
 
-/// Whether a program exists at this path, or under this name in a folder of `PATH`.
+/// Whether a program exists at this path, or under this name in a directory of `PATH`.
 pub(super) fn is_installed(program: &Path) -> bool {
-    let folders = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::var_os("PATH").unwrap_or_default();
     match program.components().count() {
-        1 => std::env::split_paths(&folders).any(|folder| folder.join(program).is_file()),
+        1 => std::env::split_paths(&directories).any(|directory| directory.join(program).is_file()),
         _ => program.is_file(),
     }
 }

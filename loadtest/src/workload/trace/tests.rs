@@ -485,7 +485,7 @@ fn a_key_may_contain_separators_and_quotes_in_any_row() {
 }
 
 #[test]
-fn a_binary_trace_is_recognised_whatever_its_folder_and_its_name_are() {
+fn a_binary_trace_is_recognised_whatever_its_directory_and_its_name_are() {
     let file = |record: &dyn Fn(u32) -> Vec<u8>| Vec::from_iter((0..30).flat_map(record));
     let start = |at: u32| [&(at / 7).to_le_bytes()[..], &u64::from(at % 9).to_le_bytes()].concat();
     let oracle = file(&|at| [start(at), (at % 3 * 200).to_le_bytes().into(), vec![0xff; 8]].concat());
@@ -518,8 +518,8 @@ fn a_binary_trace_is_recognised_whatever_its_folder_and_its_name_are() {
 
 #[test]
 fn a_pipe_can_be_read_again_and_further() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("pipe");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
     let rows: String = (0..30_000)
         .map(|at| format!("{at},key{at},6,200,1,get,0\n"))

@@ -71,8 +71,8 @@ pub(super) struct ServerMemory {
 /// The chart history, and the latest statistics fetched from the servers.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// The state folder (`--state`), where the chart history is saved.
-    folder: Option<PathBuf>,
+    /// The state directory (`--state`), where the chart history is saved.
+    directory: Option<PathBuf>,
     history: Mutex<History>,
     readings: Mutex<Readings>,
     pub(super) overload: Arc<overload::Readings>,
@@ -108,10 +108,10 @@ pub(super) fn machine(shared: &Shared) -> Option<String> {
 }
 
 impl Recorder {
-    /// Loads the history from the state folder, and records until the runtime stops.
+    /// Loads the history from the state directory, and records until the runtime stops.
     pub(crate) fn start(shared: &Arc<Shared>) -> Arc<Self> {
-        let folder = state_directory(shared);
-        let loaded = folder.as_deref().map(history::load).transpose();
+        let directory = state_directory(shared);
+        let loaded = directory.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
             warn!(%error, "cannot read the file `history` in the --state directory: the charts start empty");
             None
@@ -131,7 +131,7 @@ impl Recorder {
             format!("{name} was started"),
         );
         let recorder = Arc::new(Self {
-            folder,
+            directory,
             history: Mutex::new(history),
             readings: Mutex::default(),
             overload: overload::Readings::start(shared),
@@ -245,15 +245,15 @@ impl Recorder {
     }
 
     fn save(&self) {
-        let Some(folder) = &self.folder else { return };
+        let Some(directory) = &self.directory else { return };
         let history = self.history.lock().clone();
-        if let Err(error) = history::save(folder, &history) {
+        if let Err(error) = history::save(directory, &history) {
             warn!(%error, "cannot write the file `history` in the --state directory: the next start loses the charts");
         }
     }
 }
 
-/// Saves the history when the runtime drops the recording task. The router still holds its state folder at
+/// Saves the history when the runtime drops the recording task. The router still holds its state directory at
 /// that point.
 struct SavedAtEnd(Arc<Recorder>);
 

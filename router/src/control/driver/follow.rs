@@ -723,9 +723,9 @@ impl Driver {
         let is_news = std::mem::take(&mut self.file.is_unsaved)
             || self.file.error.is_some()
             || published != self.file.list;
-        let Some(folder) = self
+        let Some(directory) = self
             .place
-            .folder
+            .directory
             .as_ref()
             .filter(|_| is_news && self.serving.has_records())
         else {
@@ -763,9 +763,9 @@ impl Driver {
             .collect();
         let record = Some(record).filter(|_| !host::without(host::Rule::RestartContinues));
         let saved = Saved::new(configurations, published.clone(), record);
-        let written = saved.write(&self.place.disk, folder).await;
+        let written = saved.write(&self.place.disk, directory).await;
         if let (Err(error), false) = (&written, self.file.error.is_some()) {
-            warn!(folder = %folder.display(), %error, "cannot save the list of servers that are in use: no resize begins until this is repaired");
+            warn!(folder = %directory.display(), %error, "cannot save the list of servers that are in use: no resize begins until this is repaired");
         }
         (self.file.error, self.file.list) = (written.err().map(|error| error.to_string()), published);
     }

@@ -41,13 +41,13 @@ use crate::server_lists::PublishedList;
 use crate::shared::Shared;
 
 /// Where a router stores its pool records (server lists and change phases): the record store and the state
-/// folder.
+/// directory.
 pub(crate) struct Place {
     pub settings: Settings,
     pub store: Arc<dyn Store>,
     pub disk: Disk,
-    /// The state folder, from `--state`.
-    pub folder: Option<PathBuf>,
+    /// The state directory, from `--state`.
+    pub directory: Option<PathBuf>,
 }
 
 /// The write to the record store that is in progress.

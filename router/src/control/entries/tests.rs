@@ -97,9 +97,9 @@ fn only_the_leader_removes_the_entry_of_a_server_that_has_left() {
 async fn stored_entries_open_whole() {
     use coordination::store::Store as _;
 
-    let folder =
+    let directory =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored/router/coordinator-records-4");
-    let store = coordination::own::Own::open(Some((&host::disk::Disk::start().unwrap(), &folder)));
+    let store = coordination::own::Own::open(Some((&host::disk::Disk::start().unwrap(), &directory)));
     let records = store.read("/hearth/default/").await.unwrap().records;
     let record = records
         .iter()

@@ -10,14 +10,14 @@ use super::segments::{Segment, Segments};
 use super::{SpoolError, at, if_possible};
 use crate::disk::record::{self, Next, Record};
 
-/// The pending deletes of one server, as loaded from the state folder.
+/// The pending deletes of one server, as loaded from the state directory.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     /// The server's address. In the old format 1, it is the pool name and the server name, separated by a zero
     /// byte.
     pub server: String,
-    /// The folder with this server's files of pending deletes.
-    pub folder: PathBuf,
+    /// The directory with this server's files of pending deletes.
+    pub directory: PathBuf,
     /// The pending deletes as sequence number, Unix time of creation and key, oldest first.
     pub enqueued: Vec<(u64, u64, Box<[u8]>)>,
     /// The highest sequence number ever given to a pending delete of this server.
@@ -38,10 +38,10 @@ fn number_of(path: &Path) -> Option<u64> {
 }
 
 /// The files of one server, oldest first.
-fn numbered_files(disk: &dyn Files, folder: &Path) -> Result<Vec<(u64, PathBuf)>, SpoolError> {
-    let paths = match disk.list(folder) {
+fn numbered_files(disk: &dyn Files, directory: &Path) -> Result<Vec<(u64, PathBuf)>, SpoolError> {
+    let paths = match disk.list(directory) {
         Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::NotFound) => Vec::new(),
-        paths => paths.map_err(at(folder))?,
+        paths => paths.map_err(at(directory))?,
     };
     let mut files: Vec<_> = paths
         .into_iter()
@@ -53,9 +53,9 @@ fn numbered_files(disk: &dyn Files, folder: &Path) -> Result<Vec<(u64, PathBuf)>
 
 pub(super) fn load_server(
     disk: &dyn Files,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<Option<(Recovered, Segments)>, SpoolError> {
-    let files = numbered_files(disk, folder)?;
+    let files = numbered_files(disk, directory)?;
     let last = files.len().saturating_sub(1);
     let mut recovered = Recovered::default();
     let mut known = None;
@@ -118,9 +118,9 @@ pub(super) fn load_server(
     recovered.enqueued.dedup_by_key(|(sequence, ..)| *sequence);
     recovered.last_sequence = recovered.last_sequence.max(replayed);
     let next = files.last().map_or(1, |(number, _)| number + 1);
-    let mut segments = Segments::new(folder.to_owned(), &server).found(full, next);
+    let mut segments = Segments::new(directory.to_owned(), &server).found(full, next);
     recovered.server = server;
-    folder.clone_into(&mut recovered.folder);
+    directory.clone_into(&mut recovered.directory);
     if !recovered.damaged {
         segments.replayed(disk, replayed);
     }

@@ -1,4 +1,4 @@
-//! The files of the pending deletes: one folder for each server, with append-only segments. Its functions block.
+//! The files of the pending deletes: one directory for each server, with append-only segments. Its functions block.
 //!
 //! ```text
 //! DIR/lock  DIR/router-id  DIR/former-ids  DIR/10.0.0.1.11211.5d2c8f01/00000001.debt  00000002.debt …
@@ -27,15 +27,15 @@ const FORMER_IDS_FILE: &str = "former-ids";
 /// Only a router that keeps moving without reaching its coordinator collects many.
 const FORMER_IDS_MAX: usize = 4096;
 
-/// The state folder in which pending deletes are saved, locked by this process.
+/// The state directory in which pending deletes are saved, locked by this process.
 #[derive(Debug)]
 pub(crate) struct Spool {
-    pub folder: PathBuf,
-    /// `None` while the disk has no room for the folder or its lock file.
+    pub directory: PathBuf,
+    /// `None` while the disk has no room for the directory or its lock file.
     lock: Option<Box<dyn Any + Send + Sync>>,
     /// The router's id, until it is saved.
     unsaved_id: Option<String>,
-    /// The ids that the folder had in other places, oldest first, until the router has succeeded them.
+    /// The ids that the directory had in other places, oldest first, until the router has succeeded them.
     pub former_ids: Vec<String>,
 }
 
@@ -43,12 +43,12 @@ fn is_id(id: &[u8]) -> bool {
     id.len() == 16 && id.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// Why the folder of saved pending deletes (the spool) cannot be used.
+/// Why the directory of saved pending deletes (the spool) cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SpoolError {
     #[error("spool {path}: another router uses it")]
     Locked { path: PathBuf },
-    /// The folder belongs to another user, for example a container volume written by an image that ran as
+    /// The directory belongs to another user, for example a container volume written by an image that ran as
     /// that user.
     #[error(
         "spool {path}: it belongs to user {owner}, and the router runs as user {user}: start the router as user {owner} (a container: --user \
@@ -75,7 +75,7 @@ pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
     let path = path.to_owned();
     move |source| {
         let user = rustix::process::geteuid().as_raw();
-        // If the file's metadata cannot be read, use that of its folder.
+        // If the file's metadata cannot be read, use that of its directory.
         let denied = path
             .ancestors()
             .filter(|_| source.kind() == io::ErrorKind::PermissionDenied);
@@ -105,21 +105,21 @@ pub(crate) fn if_possible(written: io::Result<()>) -> io::Result<()> {
 
 impl Spool {
     /// Opens and locks `folder`. Creates it if it does not exist. A full or read-only disk is no error.
-    pub(crate) fn open(files: &dyn Files, folder: &Path) -> Result<Self, SpoolError> {
-        let path = folder.join("lock");
-        let created = files.create_folder(folder).map_err(|error| (folder, error));
+    pub(crate) fn open(files: &dyn Files, directory: &Path) -> Result<Self, SpoolError> {
+        let path = directory.join("lock");
+        let created = files.create_folder(directory).map_err(|error| (directory, error));
         let lock = match created.and_then(|()| files.lock(&path).map_err(|error| (&*path, error))) {
             Ok(lock) => Some(lock),
             Err((_, error)) if takes_no_writes(&error) => None,
             Err((_, error)) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(SpoolError::Locked {
-                    path: folder.to_owned(),
+                    path: directory.to_owned(),
                 });
             }
             Err((path, error)) => return Err(at(path)(error)),
         };
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             lock,
             unsaved_id: None,
             former_ids: Vec::new(),
@@ -128,7 +128,7 @@ impl Spool {
 
     /// Returns the id by which other routers know this one. The first start saves the random id `drawn`.
     pub(crate) fn router_id(&mut self, files: &dyn Files, drawn: u64) -> Result<String, SpoolError> {
-        let path = self.folder.join("router-id");
+        let path = self.directory.join("router-id");
         match files.read(&path) {
             Ok(id) if is_id(&id) => {
                 return Ok(String::from_utf8_lossy(&id).into_owned());
@@ -142,7 +142,7 @@ impl Spool {
         Ok(id)
     }
 
-    /// Notes the place in which the folder is used. If that was another one, the folder may be a copy whose original
+    /// Notes the place in which the directory is used. If that was another one, the directory may be a copy whose original
     /// runs, so it gets a new id, which is returned. Its `present` one becomes a former id.
     pub(crate) fn move_to(
         &mut self,
@@ -150,7 +150,7 @@ impl Spool {
         home: &str,
         present: &str,
     ) -> Result<Option<String>, SpoolError> {
-        let path = self.folder.join(FORMER_IDS_FILE);
+        let path = self.directory.join(FORMER_IDS_FILE);
         let former = match files.read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             former => former.map_err(at(&path))?,
@@ -161,7 +161,7 @@ impl Spool {
             .filter(|id| is_id(id.as_bytes()) && *id != present && !host::without("FormerIdsAreSaved"));
         self.former_ids = former.take(FORMER_IDS_MAX - 1).map(str::to_owned).collect();
 
-        let path = self.folder.join("router-home");
+        let path = self.directory.join("router-home");
         let id = match files.read(&path) {
             Ok(before) if before == home.as_bytes() => return Ok(None),
             Ok(_) => Some(format!("{:016x}", host::random::u64())),
@@ -185,7 +185,7 @@ impl Spool {
     fn save_former_ids(&self, files: &dyn Files) -> io::Result<()> {
         let lines = String::from_iter(self.former_ids.iter().flat_map(|id| [id, "\n"]));
         files.replace(
-            &self.folder.join(FORMER_IDS_FILE),
+            &self.directory.join(FORMER_IDS_FILE),
             lines.as_bytes(),
             Survives::PowerFailure,
         )
@@ -194,15 +194,15 @@ impl Spool {
     /// Makes the writes for which the disk had no room at the start. Nothing else may be saved before them.
     pub(crate) fn complete(&mut self, files: &dyn Files) -> io::Result<()> {
         if self.lock.is_none() {
-            files.create_folder(&self.folder)?;
-            self.lock = Some(files.lock(&self.folder.join("lock"))?);
+            files.create_folder(&self.directory)?;
+            self.lock = Some(files.lock(&self.directory.join("lock"))?);
         }
         if let Some(id) = &self.unsaved_id {
             if !self.former_ids.is_empty() {
                 self.save_former_ids(files)?;
             }
             files.replace(
-                &self.folder.join("router-id"),
+                &self.directory.join("router-id"),
                 id.as_bytes(),
                 Survives::PowerFailure,
             )?;
@@ -213,9 +213,9 @@ impl Spool {
 
     /// Reads all pending deletes, and cuts off torn ends.
     pub(crate) fn load(&self, files: &dyn Files) -> Result<Vec<(Recovered, Segments)>, SpoolError> {
-        let paths = match files.list(&self.folder) {
+        let paths = match files.list(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            paths => paths.map_err(at(&self.folder))?,
+            paths => paths.map_err(at(&self.directory))?,
         };
         let mut all = Vec::new();
         for path in paths {
@@ -226,13 +226,13 @@ impl Spool {
 
     /// The files of a server that has none yet.
     pub(crate) fn segments(&self, server: &str) -> Segments {
-        Segments::new(self.folder.join(folder_name(server)), server)
+        Segments::new(self.directory.join(directory_name(server)), server)
     }
 }
 
-/// Returns the name of a server's folder. It is valid on any file system, and a checksum keeps it distinct
+/// Returns the name of a server's directory. It is valid on any file system, and a checksum keeps it distinct
 /// from other servers' names.
-pub(crate) fn folder_name(server: &str) -> String {
+pub(crate) fn directory_name(server: &str) -> String {
     let plain: String = server
         .chars()
         .map(|c| {

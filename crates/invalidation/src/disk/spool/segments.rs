@@ -13,7 +13,7 @@ const SEGMENT_MAX_BYTES: u64 = 8 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Segments {
-    folder: PathBuf,
+    directory: PathBuf,
     header: Vec<u8>,
     /// The server's segment files, oldest first.
     all: Vec<Segment>,
@@ -31,12 +31,12 @@ pub(super) struct Segment {
 }
 
 impl Segments {
-    pub(super) fn new(folder: PathBuf, server: &str) -> Self {
+    pub(super) fn new(directory: PathBuf, server: &str) -> Self {
         let mut header = Vec::new();
         let replica = server.as_bytes();
         Record::Of { replica }.write(&mut header);
         Self {
-            folder,
+            directory,
             header,
             all: Vec::new(),
             is_open: false,
@@ -74,8 +74,8 @@ impl Segments {
             newest.highest = newest.highest.max(highest);
             return Ok(());
         }
-        files.create_folder(&self.folder)?;
-        let path = self.folder.join(format!("{:08}.debt", self.next_number));
+        files.create_folder(&self.directory)?;
+        let path = self.directory.join(format!("{:08}.debt", self.next_number));
         let bytes = [&self.header, records].concat();
         files.append(&path, &bytes, survives)?;
         let length = bytes.len() as u64;

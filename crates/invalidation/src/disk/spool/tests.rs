@@ -12,8 +12,8 @@ fn disk() -> Disk {
     Disk::start().expect("a thread")
 }
 
-fn open(folder: &Path) -> Spool {
-    Spool::open(disk().files(), folder).expect("a spool")
+fn open(directory: &Path) -> Spool {
+    Spool::open(disk().files(), directory).expect("a spool")
 }
 
 fn enqueued(sequence: u64, key: &str) -> Vec<u8> {
@@ -27,9 +27,9 @@ fn enqueued(sequence: u64, key: &str) -> Vec<u8> {
     bytes
 }
 
-/// Reopens the state folder. Returns the keys of its pending deletes, and whether a file is damaged.
-fn found(folder: &Path) -> (Vec<String>, bool) {
-    let recovered = open(folder).load(disk().files()).expect("readable");
+/// Reopens the state directory. Returns the keys of its pending deletes, and whether a file is damaged.
+fn found(directory: &Path) -> (Vec<String>, bool) {
+    let recovered = open(directory).load(disk().files()).expect("readable");
     let keys = recovered
         .iter()
         .flat_map(|(recovered, _)| &recovered.enqueued)
@@ -38,9 +38,9 @@ fn found(folder: &Path) -> (Vec<String>, bool) {
     (keys, recovered.iter().any(|(recovered, _)| recovered.damaged))
 }
 
-fn segment_files(folder: &Path) -> Vec<std::path::PathBuf> {
+fn segment_files(directory: &Path) -> Vec<std::path::PathBuf> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("there") {
+    for entry in std::fs::read_dir(directory).expect("there") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             files.extend(segment_files(&path));
@@ -54,9 +54,9 @@ fn segment_files(folder: &Path) -> Vec<std::path::PathBuf> {
 
 #[test]
 fn what_was_pending_is_pending_after_a_restart_and_what_was_replayed_is_not() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     {
-        let spool = open(folder.path());
+        let spool = open(directory.path());
         let mut segments = spool.segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             segments
@@ -75,9 +75,9 @@ fn what_was_pending_is_pending_after_a_restart_and_what_was_replayed_is_not() {
             .expect("room");
         segments.replayed(disk().files(), 2);
     }
-    assert_eq!(found(folder.path()), (vec!["c".to_owned()], false));
+    assert_eq!(found(directory.path()), (vec!["c".to_owned()], false));
     assert_eq!(
-        open(folder.path()).load(disk().files()).expect("readable")[0]
+        open(directory.path()).load(disk().files()).expect("readable")[0]
             .0
             .server,
         "n1"
@@ -86,24 +86,24 @@ fn what_was_pending_is_pending_after_a_restart_and_what_was_replayed_is_not() {
 
 #[test]
 fn a_torn_end_is_cut_off_and_written_on_from() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     {
-        let spool = open(folder.path());
+        let spool = open(directory.path());
         let mut segments = spool.segments("n1");
         segments
             .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
             .expect("room");
     }
-    let file = segment_files(folder.path()).pop().expect("a file");
+    let file = segment_files(directory.path()).pop().expect("a file");
     let torn = enqueued(2, "torn");
     std::fs::OpenOptions::new()
         .append(true)
         .open(&file)
         .and_then(|mut file| file.write_all(&torn[..torn.len() - 1]))
         .expect("written");
-    assert_eq!(found(folder.path()), (vec!["a".to_owned()], false));
+    assert_eq!(found(directory.path()), (vec!["a".to_owned()], false));
     {
-        let spool = open(folder.path());
+        let spool = open(directory.path());
         let (_, mut segments) = spool
             .load(disk().files())
             .expect("readable")
@@ -114,16 +114,16 @@ fn a_torn_end_is_cut_off_and_written_on_from() {
             .expect("room");
     }
     assert_eq!(
-        found(folder.path()),
+        found(directory.path()),
         (vec!["a".to_owned(), "b".to_owned()], false)
     );
 }
 
 #[test]
 fn damage_in_the_middle_is_no_torn_end() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     {
-        let spool = open(folder.path());
+        let spool = open(directory.path());
         spool
             .segments("n1")
             .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
@@ -137,21 +137,21 @@ fn damage_in_the_middle_is_no_torn_end() {
             .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
             .expect("room");
     }
-    let file = segment_files(folder.path()).remove(0);
+    let file = segment_files(directory.path()).remove(0);
     let mut bytes = std::fs::read(&file).expect("there");
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
     std::fs::write(&file, bytes).expect("written");
-    assert_eq!(found(folder.path()), (vec!["b".to_owned()], true));
+    assert_eq!(found(directory.path()), (vec!["b".to_owned()], true));
 }
 
 /// A crash can cut off only the last write. A damaged record before valid ones was already acknowledged, so
 /// it must be reported as damage.
 #[test]
 fn damage_before_other_records_of_the_newest_file_is_no_torn_end() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     {
-        let mut segments = open(folder.path()).segments("n1");
+        let mut segments = open(directory.path()).segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             let record = enqueued(sequence, key);
             segments
@@ -159,18 +159,18 @@ fn damage_before_other_records_of_the_newest_file_is_no_torn_end() {
                 .expect("room");
         }
     }
-    let file = segment_files(folder.path()).remove(0);
+    let file = segment_files(directory.path()).remove(0);
     let mut bytes = std::fs::read(&file).expect("there");
     let second = bytes.len() - enqueued(3, "c").len() - 1;
     bytes[second] ^= 1;
     std::fs::write(&file, bytes).expect("written");
-    assert_eq!(found(folder.path()), (vec!["a".to_owned()], true));
+    assert_eq!(found(directory.path()), (vec!["a".to_owned()], true));
 }
 
 #[test]
 fn segments_are_removed_when_all_in_them_is_replayed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let spool = open(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let spool = open(directory.path());
     let mut segments = spool.segments("n1");
     segments
         .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
@@ -179,9 +179,9 @@ fn segments_are_removed_when_all_in_them_is_replayed() {
         .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
         .expect("room");
     segments.replayed(disk().files(), 1);
-    assert_eq!(segment_files(folder.path()).len(), 1);
+    assert_eq!(segment_files(directory.path()).len(), 1);
     segments.replayed(disk().files(), 2);
-    assert_eq!(segment_files(folder.path()).len(), 0);
+    assert_eq!(segment_files(directory.path()).len(), 0);
     segments
         .append(disk().files(), &enqueued(3, "c"), 3, Survives::ProcessCrash)
         .expect("room");
@@ -190,16 +190,18 @@ fn segments_are_removed_when_all_in_them_is_replayed() {
 
 #[test]
 fn one_spool_is_one_routers() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut first = open(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut first = open(directory.path());
     assert!(matches!(
-        Spool::open(disk().files(), folder.path()),
+        Spool::open(disk().files(), directory.path()),
         Err(SpoolError::Locked { .. })
     ));
     let id = first.router_id(disk().files(), 7).expect("an id");
     drop(first);
     assert_eq!(
-        open(folder.path()).router_id(disk().files(), 8).expect("an id"),
+        open(directory.path())
+            .router_id(disk().files(), 8)
+            .expect("an id"),
         id
     );
 }

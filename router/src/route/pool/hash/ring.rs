@@ -48,7 +48,7 @@ pub(crate) enum Copies {
     All,
 }
 
-/// A hash ring in the form in which it is saved in the state folder.
+/// A hash ring in the form in which it is saved in the state directory.
 #[derive(Serialize, Deserialize)]
 struct SavedRing {
     topology: Topology,

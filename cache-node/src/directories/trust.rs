@@ -1,23 +1,23 @@
-//! Decides at startup whether saved items may be served. They may if the folders show that no node has served
+//! Decides at startup whether saved items may be served. They may if the directories show that no node has served
 //! since they were saved.
 //!
-//! A node that starts serving replaces the stamp file in each of its folders and invalidates their saved
-//! files. So every folder of the last clean shutdown must still have that shutdown's stamp and files, and no
-//! other folder may show later use.
+//! A node that starts serving replaces the stamp file in each of its directories and invalidates their saved
+//! files. So every directory of the last clean shutdown must still have that shutdown's stamp and files, and no
+//! other directory may show later use.
 
 use std::path::PathBuf;
 
-use super::stamp::{Folder, Saved, Stamp, Stop};
+use super::stamp::{Directory, Saved, Stamp, Stop};
 
-/// The state of a `--persist` or flash folder at startup, judged from its stamp file and its saved files.
+/// The state of a `--persist` or flash directory at startup, judged from its stamp file and its saved files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found {
-    /// No node has used the folder.
+    /// No node has used the directory.
     Blank,
-    /// A node has used the folder but left no saved items: it crashed, or its shutdown did not save this
-    /// folder.
+    /// A node has used the directory but left no saved items: it crashed, or its shutdown did not save this
+    /// directory.
     Used(Option<(u64, u64)>),
-    /// The folder has items saved by an earlier release that wrote no stamp file. The value is the time of that
+    /// The directory has items saved by an earlier release that wrote no stamp file. The value is the time of that
     /// shutdown.
     Unstamped(Option<u64>),
     Stamped {
@@ -27,17 +27,17 @@ pub(super) enum Found {
     },
 }
 
-/// Whether a folder contains saved items, judged without loading them.
+/// Whether a directory contains saved items, judged without loading them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Files {
-    /// The folder contains no files written by a cache node.
+    /// The directory contains no files written by a cache node.
     None,
-    /// The folder contains a cache node's files, but they were not saved by a clean shutdown.
+    /// The directory contains a cache node's files, but they were not saved by a clean shutdown.
     Unsaved,
-    /// A clean shutdown saved items in the folder. `fingerprint` identifies the files, and `saved_at` is the
+    /// A clean shutdown saved items in the directory. `fingerprint` identifies the files, and `saved_at` is the
     /// Unix time of the shutdown, if it is readable.
     Saved { fingerprint: u64, saved_at: Option<u64> },
-    /// The folder has saved items in the current format, which are valid only together with a matching stamp
+    /// The directory has saved items in the current format, which are valid only together with a matching stamp
     /// file.
     NeedStamp { fingerprint: u64 },
 }
@@ -69,7 +69,7 @@ impl Found {
         }
     }
 
-    /// Whether the folder is unused, or was last used by an earlier generation of the cache contents with this
+    /// Whether the directory is unused, or was last used by an earlier generation of the cache contents with this
     /// `id`.
     fn is_before(&self, id: u64, generation: u64) -> bool {
         match *self {
@@ -88,7 +88,7 @@ impl Found {
 /// The decision at startup about which saved items are still current and may be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// No folder has saved items, so the node starts empty.
+    /// No directory has saved items, so the node starts empty.
     Nothing,
     /// No saved items are restored, because a node may have changed or deleted items after they were saved.
     Doubt(Doubt),
@@ -104,7 +104,7 @@ pub(super) enum Doubt {
     #[error("the directories were not saved by the same stop")]
     Mixed,
     #[error("they were saved together with {}, which has changed or is missing", .0.path().display())]
-    Missing(Folder),
+    Missing(Directory),
     #[error("they were saved in the future by the clock of this machine; check the clock")]
     Clock,
     #[error(
@@ -118,9 +118,9 @@ pub(super) enum Doubt {
 }
 
 impl Trust {
-    /// Decides which saved items may be restored, given the state of the node's folders in `found`.
+    /// Decides which saved items may be restored, given the state of the node's directories in `found`.
     ///
-    /// The last shutdown may have saved other folders too. `is_unused` gets the index of each, and returns
+    /// The last shutdown may have saved other directories too. `is_unused` gets the index of each, and returns
     /// whether no node has used it since.
     pub(super) fn decide(found: &[Found], is_unused: impl Fn(&Stop, usize) -> bool) -> Self {
         let stamped = found.iter().filter_map(|found| match found {
@@ -138,10 +138,10 @@ impl Trust {
         if !found.iter().all(fits) {
             return Self::Doubt(Doubt::Mixed);
         }
-        for (member, folder) in stop.folders.iter().enumerate() {
+        for (member, directory) in stop.folders.iter().enumerate() {
             let is_here = found.iter().any(|found| found.member_of(stop) == Some(member));
             if !is_here && !is_unused(stop, member) {
-                return Self::Doubt(Doubt::Missing(folder.clone()));
+                return Self::Doubt(Doubt::Missing(directory.clone()));
             }
         }
         let stop = stop.clone();
@@ -166,7 +166,7 @@ impl Trust {
         }
     }
 
-    /// Whether the saved items of this folder may be served.
+    /// Whether the saved items of this directory may be served.
     pub(super) fn covers(&self, found: &Found) -> bool {
         match self {
             Self::Nothing | Self::Doubt(_) => false,
@@ -176,7 +176,7 @@ impl Trust {
     }
 }
 
-/// Whether `found` is folder number `member` of those that the shutdown `stop` saved, and is unchanged since
+/// Whether `found` is directory number `member` of those that the shutdown `stop` saved, and is unchanged since
 /// then.
 pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
     found.member_of(stop) == Some(member)
@@ -186,11 +186,11 @@ pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
 mod tests {
     use super::*;
 
-    /// Builds a test folder as a clean shutdown leaves it: number `member` of `folders` saved folders.
-    fn stamped(id: u64, generation: u64, member: usize, folders: usize) -> Found {
+    /// Builds a test directory as a clean shutdown leaves it: number `member` of `folders` saved directories.
+    fn stamped(id: u64, generation: u64, member: usize, directories: usize) -> Found {
         let stop = Stop {
             nonce: id * 100 + generation,
-            folders: vec![Folder::Persist("folder".into()); folders],
+            folders: vec![Directory::Persist("folder".into()); directories],
             ..Stop::default()
         };
         let saved = Saved {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_served_only_if_no_folder_shows_later_use() {
+    fn items_are_served_only_if_no_directory_shows_later_use() {
         let (first, second) = (stamped(7, 4, 0, 2), stamped(7, 4, 1, 2));
         let (alone, old) = (stamped(7, 4, 0, 1), Found::Unstamped(Some(50)));
         for (what, found, served) in [
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_no_longer_used_can_still_show_that_nothing_happened() {
+    fn a_directory_that_is_no_longer_used_can_still_show_that_nothing_happened() {
         let found = [stamped(7, 4, 0, 2)];
         assert!(Trust::decide(&found, |_stop, member| member == 1).covers(&found[0]));
     }

@@ -1,7 +1,7 @@
 //! Marker files which record that the node has served without a flash file (`--flash-optional`), so the items
 //! in that file are outdated.
 //!
-//! A marker is written both in the flash folder and beside it, because either place may be hidden or missing
+//! A marker is written both in the flash directory and beside it, because either place may be hidden or missing
 //! when the drive is mounted again.
 
 use std::fs;
@@ -12,13 +12,15 @@ use atomic_file::Survives;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns the possible paths of the marker that declares this flash file outdated: one in each ancestor
-/// folder, the nearest first.
+/// directory, the nearest first.
 fn places(file: &Path) -> impl Iterator<Item = PathBuf> {
     let name = format!(".hearth-outdated-{:016x}", xxh3_64(file.as_os_str().as_bytes()));
-    file.ancestors().skip(1).map(move |folder| folder.join(&name))
+    file.ancestors()
+        .skip(1)
+        .map(move |directory| directory.join(&name))
 }
 
-/// Marks the flash file as outdated by writing a marker into its two nearest existing ancestor folders.
+/// Marks the flash file as outdated by writing a marker into its two nearest existing ancestor directories.
 /// Returns whether at least one write succeeded.
 pub(super) fn note(file: &Path) -> bool {
     let text = format!("The items in {} are outdated.\n", file.display());

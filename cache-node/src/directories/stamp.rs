@@ -1,5 +1,5 @@
-//! The stamp file in each `--persist` or flash folder. It identifies the cache contents in the folder, and
-//! lists the other folders saved by the same shutdown.
+//! The stamp file in each `--persist` or flash directory. It identifies the cache contents in the directory, and
+//! lists the other directories saved by the same shutdown.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read as _};
@@ -22,29 +22,29 @@ const BYTES_MAX: u64 = 1 << 20;
 /// A place where a node saves items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Folder {
-    /// The folder of `--persist`.
+pub(super) enum Directory {
+    /// The directory of `--persist`.
     Persist(PathBuf),
     /// The file of one flash drive.
     Flash(PathBuf),
 }
 
-impl Folder {
+impl Directory {
     pub(super) fn stamp_path(&self) -> PathBuf {
         match self {
-            Self::Persist(folder) => folder.join(CONTENTS),
+            Self::Persist(directory) => directory.join(CONTENTS),
             Self::Flash(file) => file.with_added_extension(CONTENTS),
         }
     }
 }
 
-/// The stamp file, which identifies the cache contents in a `--persist` or flash folder. A node writes it at
+/// The stamp file, which identifies the cache contents in a `--persist` or flash directory. A node writes it at
 /// startup and again at a clean shutdown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     pub(super) id: u64,
     pub(super) generation: u64,
-    /// The record of the clean shutdown that saved the folder. It is `None` while the node runs, and therefore
+    /// The record of the clean shutdown that saved the directory. It is `None` while the node runs, and therefore
     /// also after a crash.
     pub(super) saved: Option<Saved>,
     /// When the contents began empty, in Unix milliseconds. It is stored in [`Sealed::began`].
@@ -55,26 +55,26 @@ pub(super) struct Stamp {
     pub(super) savers: Savers,
 }
 
-/// The record that a clean shutdown leaves in the stamp file of each folder to which it saved items.
+/// The record that a clean shutdown leaves in the stamp file of each directory to which it saved items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
     /// A fingerprint of the saved files. It detects that an earlier release has replaced them without updating
     /// the stamp file.
     pub(super) fingerprint: u64,
-    /// This folder's index in `stop.folders`, the list of folders that were saved together.
+    /// This directory's index in `stop.folders`, the list of directories that were saved together.
     pub(super) member: usize,
     pub(super) stop: Stop,
 }
 
-/// Identifies one clean shutdown and lists the folders that it saved. Each of these folders stores the same
+/// Identifies one clean shutdown and lists the directories that it saved. Each of these directories stores the same
 /// record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stop {
-    /// The run id of the process. It distinguishes two copies of a folder that were restarted equally often
+    /// The run id of the process. It distinguishes two copies of a directory that were restarted equally often
     /// and so have the same generation.
     pub(super) nonce: u64,
-    /// The flash files in their order, then the folder of `--persist`.
-    pub(super) folders: Vec<Folder>,
+    /// The flash files in their order, then the directory of `--persist`.
+    pub(super) folders: Vec<Directory>,
     /// The sizes of the flash files in MiB.
     pub(super) layout: Vec<u64>,
     pub(super) moment: Moment,
@@ -104,13 +104,13 @@ struct Sealed {
 pub(super) struct Unreadable;
 
 impl Stamp {
-    pub(super) fn read(folder: &Folder) -> Result<Option<Self>, Unreadable> {
+    pub(super) fn read(directory: &Directory) -> Result<Option<Self>, Unreadable> {
         // Without `O_NONBLOCK`, opening a FIFO could block.
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
         let file = OpenOptions::new()
             .read(true)
             .custom_flags(flags)
-            .open(folder.stamp_path());
+            .open(directory.stamp_path());
         let mut bytes = Vec::new();
         match file.and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes)) {
             Ok(_len) => Self::from_bytes(&bytes).map(Some).ok_or(Unreadable),
@@ -119,8 +119,8 @@ impl Stamp {
         }
     }
 
-    pub(super) fn write(&self, folder: &Folder) -> io::Result<()> {
-        atomic_file::replace(&folder.stamp_path(), &self.to_bytes()?, Survives::PowerFailure)
+    pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
+        atomic_file::replace(&directory.stamp_path(), &self.to_bytes()?, Survives::PowerFailure)
     }
 
     fn checksum(&self) -> serde_json::Result<u64> {
@@ -174,7 +174,7 @@ mod tests {
                 fingerprint: 5,
                 member: 0,
                 stop: Stop {
-                    folders: vec![Folder::Flash("/ssd/items".into())],
+                    folders: vec![Directory::Flash("/ssd/items".into())],
                     ..Stop::default()
                 },
             }),

@@ -1,4 +1,4 @@
-//! The folders in which a node's items survive a restart (`--persist`, `--flash`), and the identity of these items.
+//! The directories in which a node's items survive a restart (`--persist`, `--flash`), and the identity of these items.
 //!
 //! The **contents id** is new whenever the node starts without its former items. The **generation** grows at each
 //! start and each orderly stop. Routers read both in `stats`, to detect a node restored from an old snapshot.
@@ -26,7 +26,7 @@ use crate::persist::{self, PersistDir, PersistError, Saved as SavedItems};
 use crate::store::{Store, StoreConfig};
 pub(crate) use away::Moment;
 use savers::Savers;
-use stamp::{Folder, Saved, Stamp, Stop, Unreadable};
+use stamp::{Directory, Saved, Stamp, Stop, Unreadable};
 use trust::{Doubt, Files, Found, Trust};
 
 /// Identifies a node's cache contents, so that routers can tell whether a restarted node has the same items, an
@@ -58,23 +58,23 @@ impl Identity {
     }
 }
 
-/// Why the node cannot use its `--persist` folder or flash file.
+/// Why the node cannot use its `--persist` directory or flash file.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// A flash file cannot be opened.
     #[error("cannot open the flash tier: {0}; to start without it, add --flash-optional")]
     Flash(#[from] OpenError),
-    /// The node cannot record that it uses the folder.
+    /// The node cannot record that it uses the directory.
     #[error("{path}: cannot write the contents id: {source}")]
     Stamp {
-        /// The `--persist` folder or the flash file.
+        /// The `--persist` directory or the flash file.
         path: PathBuf,
         /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// The node's storage after startup: the store with any restored items, the flash tier, the `--persist` folder
+/// The node's storage after startup: the store with any restored items, the flash tier, the `--persist` directory
 /// and the contents id.
 pub(crate) struct Opened {
     pub(crate) store: Store,
@@ -83,7 +83,7 @@ pub(crate) struct Opened {
     pub(crate) identity: Identity,
 }
 
-impl Folder {
+impl Directory {
     fn path(&self) -> &Path {
         match self {
             Self::Persist(path) | Self::Flash(path) => path,
@@ -121,7 +121,7 @@ impl Folder {
         }
     }
 
-    /// Records outside the folder that the contents `id` are served from it. `found` is its state at the start.
+    /// Records outside the directory that the contents `id` are served from it. `found` is its state at the start.
     fn note_use(&self, found: &Found, id: u64) {
         let path = self.path().display();
         if let Err(error) = substitute::update(self, id) {
@@ -155,12 +155,12 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_empty| path.to_owned())
 }
 
-/// The folder of `--persist` and the flash files, in this order.
-fn folders_of(config: &Config) -> (Option<Folder>, Vec<Folder>) {
+/// The directory of `--persist` and the flash files, in this order.
+fn directories_of(config: &Config) -> (Option<Directory>, Vec<Directory>) {
     let files = config.flash_files().into_iter();
     (
-        config.persist.as_deref().map(absolute).map(Folder::Persist),
-        files.map(|file| Folder::Flash(absolute(&file.path))).collect(),
+        config.persist.as_deref().map(absolute).map(Directory::Persist),
+        files.map(|file| Directory::Flash(absolute(&file.path))).collect(),
     )
 }
 
@@ -182,7 +182,7 @@ fn lock_drives(config: &Config) -> Result<Vec<Locked>, OpenError> {
     {
         Err(error) if config.flash_optional => {
             error!(%error, "no flash tier: the node keeps items in memory only");
-            for file in folders_of(config)
+            for file in directories_of(config)
                 .1
                 .iter()
                 .filter(|file| !absence::note(file.path()))
@@ -198,16 +198,16 @@ fn lock_drives(config: &Config) -> Result<Vec<Locked>, OpenError> {
 
 /// Decides which of the saved items in `found` may be served at `moment`.
 fn judge(config: &Config, persist: Option<&PersistDir>, found: &[Found], moment: &Moment) -> Trust {
-    // A reboot empties a `--persist` folder on tmpfs. The items on flash can still be trusted, unless
+    // A reboot empties a `--persist` directory on tmpfs. The items on flash can still be trusted, unless
     // `--flash-optional` allowed the node to serve without its drives in the meantime.
     let was_rebooted =
         persist.is_some_and(PersistDir::is_in_memory) && found[0] == Found::Blank && !config.flash_optional;
     let trust = Trust::decide(found, |stop, member| {
-        let folder = &stop.folders[member];
+        let directory = &stop.folders[member];
         let is_new_boot =
             stop.moment.boot.as_ref().map(|boot| &boot.0) != moment.boot.as_ref().map(|boot| &boot.0);
-        (was_rebooted && is_new_boot && matches!(folder, Folder::Persist(_)))
-            || trust::is_untouched(&folder.look(), stop, member)
+        (was_rebooted && is_new_boot && matches!(directory, Directory::Persist(_)))
+            || trust::is_untouched(&directory.look(), stop, member)
     });
     match &trust {
         Trust::Stop { stop, .. } if moment.since(&stop.moment).is_none() => Trust::Doubt(Doubt::Clock),
@@ -218,42 +218,45 @@ fn judge(config: &Config, persist: Option<&PersistDir>, found: &[Found], moment:
     }
 }
 
-/// Withdraws the trust in the saved items if a node has served from a substitute of one of their folders.
-fn check_substitutes<'f>(trust: Trust, folders: impl Iterator<Item = (&'f Folder, &'f Found)>) -> Trust {
+/// Withdraws the trust in the saved items if a node has served from a substitute of one of their directories.
+fn check_substitutes<'f>(
+    trust: Trust,
+    directories: impl Iterator<Item = (&'f Directory, &'f Found)>,
+) -> Trust {
     let id = match &trust {
         Trust::Stop { id, .. } => Some(*id),
         _other => None,
     };
-    let mut saved = folders.filter(|(_folder, found)| trust.covers(found));
-    let marker = saved.find_map(|(folder, found)| match found {
-        Found::Unstamped(Some(saved_unix)) => substitute::find_later(folder, *saved_unix),
-        _other => substitute::find(folder, id),
+    let mut saved = directories.filter(|(_directory, found)| trust.covers(found));
+    let marker = saved.find_map(|(directory, found)| match found {
+        Found::Unstamped(Some(saved_unix)) => substitute::find_later(directory, *saved_unix),
+        _other => substitute::find(directory, id),
     });
     marker.map_or(trust, |marker| Trust::Doubt(Doubt::Substituted(marker)))
 }
 
-/// Names the cause if a stamp file cannot be read. Such a folder looks used, so no saved items are trusted.
-fn check_stamps<'f>(trust: Trust, mut folders: impl Iterator<Item = &'f Folder>) -> Trust {
-    let unreadable = folders.find(|folder| Stamp::read(folder).is_err());
-    unreadable.map_or(trust, |folder| {
-        Trust::Doubt(Doubt::Unreadable(folder.stamp_path()))
+/// Names the cause if a stamp file cannot be read. Such a directory looks used, so no saved items are trusted.
+fn check_stamps<'f>(trust: Trust, mut directories: impl Iterator<Item = &'f Directory>) -> Trust {
+    let unreadable = directories.find(|directory| Stamp::read(directory).is_err());
+    unreadable.map_or(trust, |directory| {
+        Trust::Doubt(Doubt::Unreadable(directory.stamp_path()))
     })
 }
 
-/// Opens the node's folders, and takes over the saved items that are still valid. `start` starts a flash file.
+/// Opens the node's directories, and takes over the saved items that are still valid. `start` starts a flash file.
 pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     config: &Config,
     store_config: &StoreConfig,
     moment: &Moment,
     start: impl Fn(Locked) -> Result<Flash, OpenError>,
 ) -> Result<Opened, E> {
-    // Lock all folders and flash files before loading any. Saved items can be loaded only once, so a start
+    // Lock all directories and flash files before loading any. Saved items can be loaded only once, so a start
     // that failed on a lock later would lose them.
     let mut persist = config.persist.as_deref().map(PersistDir::lock).transpose()?;
     let locked = lock_drives(config).map_err(FolderError::Flash)?;
-    let (in_memory, mut on_flash) = folders_of(config);
+    let (in_memory, mut on_flash) = directories_of(config);
     on_flash.truncate(locked.len());
-    let found: Vec<Found> = in_memory.iter().chain(&on_flash).map(Folder::look).collect();
+    let found: Vec<Found> = in_memory.iter().chain(&on_flash).map(Directory::look).collect();
     let trust = judge(config, persist.as_ref(), &found, moment);
     let trust = check_substitutes(trust, in_memory.iter().chain(&on_flash).zip(&found));
     let trust = check_stamps(trust, in_memory.iter().chain(&on_flash));
@@ -334,7 +337,7 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     let mut stamps = in_memory
         .iter()
         .chain(&on_flash)
-        .filter_map(|folder| Stamp::read(folder).ok()?);
+        .filter_map(|directory| Stamp::read(directory).ok()?);
     let stamp = stamps.find(|stamp| stamp.id == id && stamp.generation.saturating_add(1) == generation);
     let (began_unix_ms, savers) = match (saved_by, stamp) {
         (Some(run), Some(stamp)) => (stamp.began_unix_ms, stamp.savers.after(run)),
@@ -349,11 +352,11 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
         savers,
         began_unix_ms,
     };
-    for (folder, found) in in_memory.iter().chain(&on_flash).zip(&found) {
-        folder.note_use(found, id);
+    for (directory, found) in in_memory.iter().chain(&on_flash).zip(&found) {
+        directory.note_use(found, id);
         // Only warn if the stamp file cannot be written, as on a full disk. Loading has invalidated the saved
-        // files, so the next start can still see that the folder was used.
-        if let Err(error) = folder.stamp(identity, None) {
+        // files, so the next start can still see that the directory was used.
+        if let Err(error) = directory.stamp(identity, None) {
             warn!(%error, "the node may not be able to save its items either");
         }
     }
@@ -372,7 +375,7 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     (identity, run): (Identity, u64),
     (now, moment): (UnixSeconds, Moment),
 ) -> Result<(), E> {
-    let (in_memory, on_flash) = folders_of(config);
+    let (in_memory, on_flash) = directories_of(config);
     let (at, wall) = (store.seconds(now), UnixSeconds(moment.wall));
     let mut stop = Stop {
         nonce: run,
@@ -385,12 +388,12 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     };
     if let Some(drives) = flash {
         // Copy the items in memory to flash only if that is useful. With `--persist` they are saved in that
-        // folder. With `--flash-optional` alone, the next start discards all saved items.
+        // directory. With `--flash-optional` alone, the next start discards all saved items.
         if persist.is_none() && !config.flash_optional {
             flash_tier::take_all(store, drives, at);
         }
-        for (drive, folder) in drives.iter().zip(on_flash) {
-            let file = folder.path().display();
+        for (drive, directory) in drives.iter().zip(on_flash) {
+            let file = directory.path().display();
             match drive.close(stop.nonce) {
                 Ok(()) => {
                     info!(%file, items = drive.figures().items, "saved the flash tier for the next start")
@@ -400,19 +403,19 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
                     continue;
                 }
             }
-            stop.folders.push(folder);
+            stop.folders.push(directory);
         }
     }
     let result = persist.map(|persist| persist.save(store, now, wall)).transpose();
-    stop.folders.extend(in_memory.filter(|_folder| result.is_ok()));
+    stop.folders.extend(in_memory.filter(|_directory| result.is_ok()));
     let identity = Identity {
         generation: identity.generation.saturating_add(1),
         ..identity
     };
-    for (member, folder) in stop.folders.iter().enumerate() {
-        if let Files::Saved { fingerprint, .. } | Files::NeedStamp { fingerprint } = folder.files() {
+    for (member, directory) in stop.folders.iter().enumerate() {
+        if let Files::Saved { fingerprint, .. } | Files::NeedStamp { fingerprint } = directory.files() {
             let stop = stop.clone();
-            folder.stamp(
+            directory.stamp(
                 identity,
                 Some(Saved {
                     fingerprint,
