@@ -62,7 +62,7 @@ pub mod internal {
     pub use crate::client_writes::{Doubt, Overwrite, has_pending_delete, has_room_for, unannounced_keys};
     pub use crate::failover_mark::FailoverMark;
     pub use crate::keys::own_items::lasting::lasting_names;
-    pub use crate::keys::own_items::turns::{is_turn, turn_of};
+    pub use crate::keys::own_items::leases::{is_key_lease, lease_of};
     pub use crate::ledger::identity::{disown, former_ids, open_at, set_bulletin, succeed};
     pub use crate::notices::bulletin::Bulletin;
     pub use crate::pending::gate::{RENEWAL_LATE_MAX, awaits_renewal, is_catching_up, may_need_refill};

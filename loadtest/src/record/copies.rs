@@ -56,8 +56,8 @@ pub(super) struct Spread {
 }
 
 impl Copies {
-    /// `has_turns` says that a router has taken the turn of a key, and `is_whole` that all servers were recorded.
-    pub(super) fn of(keys: &[Spread], has_turns: bool, is_whole: bool) -> Self {
+    /// `has_leases` says that a router has taken the lease of a key, and `is_whole` that all servers were recorded.
+    pub(super) fn of(keys: &[Spread], has_leases: bool, is_whole: bool) -> Self {
         let mut written = Vec::from_iter(keys.iter().map(|key| key.written_at).filter(|at| *at > 0));
         written.sort_unstable();
         let reread = keys.iter().filter(|key| key.rows > 1).count();
@@ -66,11 +66,11 @@ impl Copies {
             .get(written.len() / 2)
             .filter(|_| written.len() >= KEYS_MIN)
         {
-            Some(1) if !has_turns => Self::One,
+            Some(1) if !has_leases => Self::One,
             Some(copies @ 2..) if is_whole => Self::Exactly(*copies),
             Some(_) => Self::Several,
             // By default, 3 % of the gets go to another copy.
-            None if has_turns || shared >= KEYS_MIN.max(reread / 50) => Self::Several,
+            None if has_leases || shared >= KEYS_MIN.max(reread / 50) => Self::Several,
             None => Self::One,
         }
     }

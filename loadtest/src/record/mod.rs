@@ -218,7 +218,7 @@ impl Recording {
         match whose {
             Whose::Router => return self.left_out += u64::from(matches!(event, Event::Lookup { .. })),
             Whose::Repair => return self.repair(name),
-            Whose::Client | Whose::ClientInTurn => {}
+            Whose::Client | Whose::ClientWithLease => {}
         }
         if self.sample.len() < SAMPLE_KEYS && !self.keys.contains_key(&name) {
             self.sample.push(unescaped(text));
@@ -262,7 +262,7 @@ impl Recording {
             key,
             op: Some(Op::Get),
             hit: size.is_some(),
-            is_in_turn: whose == Whose::ClientInTurn,
+            is_in_turn: whose == Whose::ClientWithLease,
             size,
             ttl: None,
         });
@@ -355,10 +355,10 @@ pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> 
             *home = (*home).max((gets, server));
         }
     }
-    let has_turns = recordings.iter().any(|recording| recording.own_work.has_turns);
+    let has_leases = recordings.iter().any(|recording| recording.own_work.has_leases);
     let copies = Copies::of(
         &Vec::from_iter(keys.values().map(|(spread, _)| *spread)),
-        has_turns,
+        has_leases,
         is_whole,
     );
     for (server, recording) in recordings
@@ -473,7 +473,7 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
 
 #[cfg(test)]
 mod tests {
-    use invalidation::internal::turn_of;
+    use invalidation::internal::lease_of;
 
     use super::{Copies, Names, Recording, halves, leave_out_copies, trace};
 
@@ -548,22 +548,22 @@ mod tests {
         let mut servers = [(); 3].map(|()| Recording::new(names.clone()));
         for number in 0..9 {
             let key = format!("user:{number}");
-            let turn = turn_of(key.as_bytes());
+            let lease = lease_of(key.as_bytes());
             let get = |key: &str, status| format!("type=item_get key={key} status={status} size=5");
             let store =
                 |key: &str, size| format!("type=item_store key={key} status=stored ttl=0 size={size}");
             let begin = [
                 get(&key, "not_found"),
-                get(&turn, "not_found"),
-                store(&turn, 1),
+                get(&lease, "not_found"),
+                store(&lease, 1),
                 get(&key, "not_found"),
             ];
             let claim = [get(&key, "not_found"), store(&key, 0)];
             let end = [
                 get(&key, "found"),
                 store(&key, 5),
-                get(&turn, "found"),
-                format!("type=deleted key={turn}"),
+                get(&lease, "found"),
+                format!("type=deleted key={lease}"),
             ];
             let later = [
                 get("hearth.debts", "found"),

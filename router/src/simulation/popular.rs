@@ -1,5 +1,5 @@
 //! The fault profile in which many clients share one key, and nothing fails. One router is farther from the servers than the
-//! others, and must get its turns all the same.
+//! others, and must get its leases all the same.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,11 +18,11 @@ const CLIENTS_OF_A_ROUTER: usize = 6;
 /// The round trips of the first router, and of the others.
 const FAR: Duration = Duration::from_millis(4);
 const NEAR: Duration = Duration::from_millis(1);
-/// A turn takes six round trips with its handover. Timers add a millisecond to each.
-const TURN_ROUND_TRIPS: u32 = 6;
+/// A lease takes six round trips with its handover. Timers add a millisecond to each.
+const LEASE_ROUND_TRIPS: u32 = 6;
 const TICK: Duration = Duration::from_millis(1);
 /// A write waits for one turn of each router, and for this many more: its own, and two until the others notice it.
-const FURTHER_TURNS_MAX: u32 = 3;
+const FURTHER_LEASES_MAX: u32 = 3;
 
 impl Plan {
     /// Gives some seeds this fault profile in place of their events.
@@ -63,9 +63,9 @@ struct Sharing {
 impl Sharing {
     async fn ask(&self, talk: &mut Talk, request: &str) -> String {
         let (mut reply, took) = talk.ask(request, 1).await;
-        let turns_max = u32::try_from(self.world.cluster.routers).unwrap() + FURTHER_TURNS_MAX;
+        let leases_max = u32::try_from(self.world.cluster.routers).unwrap() + FURTHER_LEASES_MAX;
         let reply = reply.swap_remove(0);
-        if reply.contains("ERROR") || took > (FAR + TICK) * TURN_ROUND_TRIPS * turns_max {
+        if reply.contains("ERROR") || took > (FAR + TICK) * LEASE_ROUND_TRIPS * leases_max {
             self.world.fail(
                 Broken::SlowWrites,
                 format!("`{request}` got {reply} after {took:?}"),

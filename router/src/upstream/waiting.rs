@@ -22,7 +22,7 @@ const CLIENT_REQUESTS_MAX: usize = 4096;
 const CLIENT_MAX_BYTES: usize = 512 << 10;
 /// The queue is checked this often within its timeout.
 const CHECKS: u32 = 16;
-/// A write to replicas waits at the server in each of its round trips. If it lasts long, it must renew its turn, and other
+/// A write to replicas waits at the server in each of its round trips. If it lasts long, it must renew its lease, and other
 /// writes wait for it. Their requests would then take the place of most gets.
 const REPLICA_QUEUEING_MAX: Duration = Duration::from_millis(32);
 /// A get of such a pool may wait at two servers in turn. It must fail well before its client gives up, or its store is
@@ -86,10 +86,10 @@ impl ServerConnection {
         );
     }
 
-    /// Whether the request that begins at `start` of the send buffer names the turn of a key, or its line.
-    pub(crate) fn is_for_turn(&self, start: usize) -> bool {
+    /// Whether the request that begins at `start` of the send buffer names the lease of a key, or its line.
+    pub(crate) fn is_for_key_lease(&self, start: usize) -> bool {
         let mut words = self.out[start..].splitn(2, |byte| *byte == b' ');
-        words.nth(1).is_some_and(invalidation::internal::is_turn)
+        words.nth(1).is_some_and(invalidation::internal::is_key_lease)
     }
 
     /// Whether a store would take the place of a get: the server answers, but not as many requests as it gets.
@@ -166,8 +166,9 @@ impl ServerConnection {
         if !self.has_pending_deletes() || asked.op.ignores_item() {
             return true;
         }
-        let may_read =
-            |key: &[u8]| invalidation::internal::is_turn(key) || self.ledger.may_read(&self.destination, key);
+        let may_read = |key: &[u8]| {
+            invalidation::internal::is_key_lease(key) || self.ledger.may_read(&self.destination, key)
+        };
         match protocol::request(wire) {
             Some(protocol::Request::Get(get)) => get.keys.into_iter().all(|key| may_read(key.as_bytes())),
             request => (request.as_ref().and_then(KeyRequest::of))

@@ -14,10 +14,11 @@ impl Core {
     #[cold]
     pub(crate) fn let_wait(&mut self, server: ServerId, asked: PendingRequest, start: usize) {
         let sender = self.client(asked.to);
-        let is_turn = || (self.servers.get(server)).is_some_and(|upstream| upstream.is_for_turn(start));
+        let is_key_lease =
+            || (self.servers.get(server)).is_some_and(|upstream| upstream.is_for_key_lease(start));
         let class = match (asked.op, asked.expect) {
             // The requests for a turn need no order. As writes of no client, they would end the priority of all others.
-            (Op::Touch, _) if is_turn() => Class::Step,
+            (Op::Touch, _) if is_key_lease() => Class::Step,
             (Op::Get | Op::Gets, ReplyFormat::Retrieval | ReplyFormat::MetaGet) => Class::Read,
             (op, _) if op.is_get() && (sender.is_none() || asked.expect == ReplyFormat::MetaPeek) => {
                 Class::Step

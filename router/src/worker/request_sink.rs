@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 use invalidation::AckOutcome;
-use invalidation::internal::{Overwrite, is_turn};
+use invalidation::internal::{Overwrite, is_key_lease};
 use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
@@ -281,7 +281,7 @@ impl RequestSink for Core {
         // The client's later requests for this key wait for this one, unless it is a classic get or a step of another
         // task. Meta reads count: one may wait for the server's `version` reply, and a later get must not overtake it.
         let is_read = matches!(request.op, Op::Get | Op::Gets);
-        let is_step = request.expect == ReplyFormat::MetaPeek || is_turn(&request.key);
+        let is_step = request.expect == ReplyFormat::MetaPeek || is_key_lease(&request.key);
         if is_read && request.expect == ReplyFormat::Retrieval || is_step {
             return;
         }
@@ -381,7 +381,9 @@ fn refused(
 ) -> Result<(), (UpstreamError, FailureReply)> {
     let server = &upstream.destination;
     if error == UpstreamError::Enqueued
-        && (request.op.ignores_item() || is_turn(request.key) || invalidations.may_read(server, request.key))
+        && (request.op.ignores_item()
+            || is_key_lease(request.key)
+            || invalidations.may_read(server, request.key))
     {
         return Ok(());
     }

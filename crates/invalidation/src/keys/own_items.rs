@@ -5,7 +5,7 @@
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
 //! | `hearth.notices.…` | notices of pending deletes, the records in force, the coordinator, and receipts |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
-//! | `hearth.turn.…` | the turn to write a key, in a pool with copies |
+//! | `hearth.turn.…` | the lease to write a key, in a pool with copies |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |
 //!
 //! A router refuses these names to its clients. Another router in front of it needs them, and first gets [`HELLO`].
@@ -25,7 +25,7 @@ pub const HELLO: &str = "hearth.routers.hello";
 /// A router's reply to a client that writes one of these items.
 pub const RESERVED: &str = "SERVER_ERROR the key is reserved for routers\r\n";
 
-const TURN: &str = "hearth.turn.";
+const LEASE: &str = "hearth.turn.";
 
 /// Whether the key names an item in which routers keep their own state. Markers are none, because they move with
 /// their keys.
@@ -34,7 +34,7 @@ pub fn is_routers_item(key: &[u8]) -> bool {
     key.strip_prefix(b"hearth.").is_some_and(|name| {
         matches!(name, b"debts" | b"debts.lock" | b"routers")
             || name.starts_with(b"notices.")
-            || turns::is_turn(key)
+            || leases::is_key_lease(key)
             || key == HELLO.as_bytes()
     })
 }
@@ -46,7 +46,7 @@ pub(crate) fn routers_items() -> Selection {
     Selection::Any(
         names
             .into_iter()
-            .chain([b"hearth.notices.", TURN.as_bytes()].map(Selection::beginning_with))
+            .chain([b"hearth.notices.", LEASE.as_bytes()].map(Selection::beginning_with))
             .collect(),
     )
 }
@@ -105,14 +105,14 @@ pub(crate) mod lasting {
     }
 }
 
-pub(crate) mod turns {
+pub(crate) mod leases {
     /// The name of the item that a router stores while it writes `key`. All routers must agree on it.
-    pub fn turn_of(key: &[u8]) -> String {
-        format!("{}{:016x}", super::TURN, cluster::spooky64(key))
+    pub fn lease_of(key: &[u8]) -> String {
+        format!("{}{:016x}", super::LEASE, cluster::spooky64(key))
     }
 
     #[inline]
-    pub fn is_turn(key: &[u8]) -> bool {
-        key.starts_with(super::TURN.as_bytes())
+    pub fn is_key_lease(key: &[u8]) -> bool {
+        key.starts_with(super::LEASE.as_bytes())
     }
 }

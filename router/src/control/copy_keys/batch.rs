@@ -27,7 +27,7 @@ use crate::route::pool::transition::Moving;
 use crate::upstream::error_replies::{Peer, is_failure};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{
-    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_turn, write_claim, write_meta_get,
+    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_lease, write_claim, write_meta_get,
     write_store_under,
 };
 
@@ -48,7 +48,7 @@ pub(super) enum Missed {
     Closed,
     /// Claims have expired again and again before their items had arrived.
     TooSlow,
-    /// Only when mending: the turns or claims of other writes are still in the way of these items.
+    /// Only when mending: the leases or claims of other writes are still in the way of these items.
     Contested(Vec<Listed>),
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Batches<'a> {
     pub moving: &'a Moving,
     pub copying: &'a Copying,
     pub has_copies: bool,
-    /// Whether the new server counts as full. Markers are then stored without a turn, and must not be copied.
+    /// Whether the new server counts as full. Markers are then stored without a lease, and must not be copied.
     pub is_mending: bool,
 }
 
@@ -190,12 +190,12 @@ impl Batches<'_> {
             Some((*key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
         });
         let (keys, claims): (Vec<&[u8]>, Vec<u64>) = claimed.unzip();
-        // A write that has the key's turn may already have claimed or announced the new server. The key is tried again.
-        let Ok(mut busy) = self.turns(to, &keys).await else {
+        // A write that has the key's lease may already have claimed or announced the new server. The key is tried again.
+        let Ok(mut busy) = self.leases(to, &keys).await else {
             self.moving.lose_claim();
             return Ok(Err(Missed::NewOwner));
         };
-        let at_source = self.turns(from, &keys).await;
+        let at_source = self.leases(from, &keys).await;
         let mut failure = at_source.map(|taken| busy.extend(taken)).err();
         occupied.extend(&busy);
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
@@ -232,10 +232,10 @@ impl Batches<'_> {
         }
     }
 
-    /// Returns those of `keys` whose turn some write has taken at this server.
-    async fn turns<'k>(&self, at: &mut Connection, keys: &[&'k [u8]]) -> io::Result<BTreeSet<&'k [u8]>> {
+    /// Returns those of `keys` whose lease some write has taken at this server.
+    async fn leases<'k>(&self, at: &mut Connection, keys: &[&'k [u8]]) -> io::Result<BTreeSet<&'k [u8]>> {
         let ask = |key: &&[u8], wire: &mut BytesMut| {
-            write_ask_for_turn(wire, key);
+            write_ask_for_lease(wire, key);
             Some(ReplyFormat::MetaPeek)
         };
         let replies = ask_each(at, keys.iter().filter(|_| self.has_copies), ask).await?;

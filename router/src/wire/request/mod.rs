@@ -6,9 +6,9 @@
 mod claim;
 mod classic;
 mod item;
+mod lease;
 mod owned;
 mod rewrite;
-mod turn;
 mod view;
 
 use bytes::{BufMut, BytesMut};
@@ -21,8 +21,8 @@ use servers::server::{FailureReply, Server};
 
 pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
 pub(crate) use item::{CopiedItem, Value, write_meta_get};
+pub(crate) use lease::{LEASE_TTL, write_ask_for_lease};
 pub(crate) use owned::OwnedRequest;
-pub(crate) use turn::{TURN_LEASE, write_ask_for_turn};
 pub(crate) use view::RequestRef;
 
 /// The client address hash (`from`) that marks a request as made by the router itself.

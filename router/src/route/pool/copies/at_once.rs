@@ -8,7 +8,7 @@
 //! | all have stored it | nothing |
 //! | the leader refuses | the followers' copies are taken back |
 //! | a follower refuses an add | it may have a marker that the leader has lost. The new one is taken back, and the add takes a [turn](super::write) |
-//! | a follower refuses a swap | it gets the leader's marker in a turn |
+//! | a follower refuses a swap | it gets the leader's marker in a lease |
 //!
 //! So a follower can hold a marker for a moment that the leader never had. Clients must not see such a value, but they
 //! do not read markers. `docs/model/marker_copies.rs` checks every schedule.
@@ -94,7 +94,7 @@ impl MarkerStores {
         last.insert(Bytes::copy_from_slice(&request.key), Uniques { of_owners, ended });
     }
 
-    /// Returns `None` if the store has left nothing behind, and needs a turn.
+    /// Returns `None` if the store has left nothing behind, and needs a lease.
     async fn try_at_once(
         &self,
         writes: &Writes,
@@ -113,7 +113,7 @@ impl MarkerStores {
                 .map(|(member, store)| member.ask(store, cx)),
         );
         // If the leader refuses, this read shows whether it holds a marker or only a claim. A claim counts as
-        // a missing marker, so a turn must then decide.
+        // a missing marker, so a lease must then decide.
         let held = Held::at(&leader.handle, request, cx);
         let replies = join_all(asked).await;
 

@@ -1,10 +1,10 @@
-//! The order in which routers get the [turn](super::turn) of a contested key: first come, first served.
+//! The order in which routers get the [lease](super::lease) of a contested key: first come, first served.
 //!
 //! The line is one number on the key's first server. It counts the routers that wait, and those that have left. A router
-//! that joins learns how many must leave before it, and asks for the turn only after that. It leaves when it has the
-//! turn, so the next one is ready when the turn ends.
+//! that joins learns how many must leave before it, and asks for the lease only after that. It leaves when it has the
+//! turn, so the next one is ready when the lease ends.
 //!
-//! Only the turn keeps two routers from writing at once. The line merely orders those that wait. So a router may delete
+//! Only the lease keeps two routers from writing at once. The line merely orders those that wait. So a router may delete
 //! a line whose count is wrong or no longer changes, as after a crash of another router. Only the fair order is lost.
 
 use std::cell::Cell;
@@ -27,7 +27,7 @@ const WAITING_BITS: u32 = 20;
 const LEAVE: u64 = (1 << WAITING_BITS) - 1;
 /// A longer line has been miscounted.
 const WAITING_MAX: u64 = 10_000;
-/// A waiting router deletes the line if no router ahead of it has got the turn for this long.
+/// A waiting router deletes the line if no router ahead of it has got the lease for this long.
 const STILL_MAX: Duration = Duration::from_millis(500);
 /// A router that waits asks this often without a pause. That is about as long as one turn takes.
 pub(super) const QUICK_TRIES: u32 = 8;
@@ -62,7 +62,7 @@ pub(super) struct Line<'m> {
     /// The server that counts this router as waiting.
     joined: Cell<Option<&'m Member>>,
     has_waited: Cell<bool>,
-    /// Whether this write has found another router at the turn or in the line.
+    /// Whether this write has found another router at the lease or in the line.
     has_met_rival: Cell<bool>,
 }
 
@@ -137,7 +137,7 @@ impl<'m> Line<'m> {
                 return;
             }
             self.note_rival();
-            // Each router ahead needs several round trips for its turn.
+            // Each router ahead needs several round trips for its lease.
             let round_trip = Duration::from_micros(now.0.saturating_sub(asked.0));
             let pause = round_trip.saturating_mul(u32::try_from(ahead - 1).unwrap_or(u32::MAX));
             tries += 1;
@@ -161,7 +161,7 @@ impl<'m> Line<'m> {
         }
     }
 
-    /// Lets the next router ask for the turn. This one joins anew if it has to wait again.
+    /// Lets the next router ask for the lease. This one joins anew if it has to wait again.
     pub(super) fn leave(&self) {
         self.has_waited.set(false);
         if let Some(keeper) = self.joined.take() {
@@ -172,15 +172,15 @@ impl<'m> Line<'m> {
     /// Called when the write has ended.
     pub(super) fn end(&self) {
         self.leave();
-        // The key stays contested, however long a failing server has held up this turn.
+        // The key stays contested, however long a failing server has held up this lease.
         if self.has_met_rival.get() {
             self.note_rival();
         }
-        self.rivals.note_turn(self.hash, self.cx.worker().unix_us());
+        self.rivals.note_lease(self.hash, self.cx.worker().unix_us());
     }
 }
 
-/// The server that keeps the line. It is also the first at which routers take the turn.
+/// The server that keeps the line. It is also the first at which routers take the lease.
 fn keeper<'m>(members: &[&'m Member], missed: &Missed<'m>) -> Option<&'m Member> {
     let answering = members
         .iter()
@@ -189,7 +189,7 @@ fn keeper<'m>(members: &[&'m Member], missed: &Missed<'m>) -> Option<&'m Member>
 }
 
 /// The pause after `tries` questions of a router that has waited since `began`. Timers count whole milliseconds, which is
-/// longer than a turn on a quick network. So the first questions follow each other at once.
+/// longer than a lease on a quick network. So the first questions follow each other at once.
 pub(super) fn polling_pause(tries: u32, began: Micros, now: Micros) -> Duration {
     let waited = Duration::from_micros(now.0.saturating_sub(began.0));
     match tries {

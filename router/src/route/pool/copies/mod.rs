@@ -9,11 +9,11 @@
 //! | `waiting_gets` | gets that wait, because a stalled owner keeps them from all copies |
 //! | `uniques` | the cas uniques that clients see |
 //! | `turn` | the right to write a key, which one router has at a time |
-//! | `line`, `rivals` | the order in which routers get the turn of a contested key |
+//! | `line`, `rivals` | the order in which routers get the lease of a contested key |
 //! | `survey`, `claims`, `write` | the steps of every write |
 //! | `reserve` | the first two steps of an `add` in one round trip |
 //! | `effect` | finds the result of a command whose leader has failed |
-//! | `writes` | lets a router's writes of one key share a turn |
+//! | `writes` | lets a router's writes of one key share a lease |
 //! | `at_once` | the markers of late stores |
 //! | `pace` | notices slow writes, so that a slow server is set aside |
 //! | `restore` | copies an item to an owner that lacks it |
@@ -31,7 +31,7 @@ mod claims;
 mod line;
 mod owners;
 
-mod turn;
+mod lease;
 
 mod pace;
 mod restore;
@@ -174,7 +174,7 @@ struct CopiesRoute {
 }
 
 impl CopiesRoute {
-    /// Answers an `mg` with `N`. Only a miss needs the key's turn, so that one client creates the item.
+    /// Answers an `mg` with `N`. Only a miss needs the key's lease, so that one client creates the item.
     async fn read_or_create(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let route: Handle = Rc::<Self>::clone(&self);
         match cx.ask(&route, &request.without_creating()).await {

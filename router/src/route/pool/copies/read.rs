@@ -69,7 +69,7 @@ struct Search {
     last: u16,
     /// How many of the other owners have been asked or skipped. It takes 10 bits.
     passed: u16,
-    /// A bit for each of the other owners that has its turn before the rest, because it is near. It is set once,
+    /// A bit for each of the other owners that has its lease before the rest, because it is near. It is set once,
     /// so that new estimates of distances cannot change the order in the middle of a read.
     nearby: u16,
     has_first_missed: bool,
@@ -533,13 +533,13 @@ fn take_back<'o>(owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Mem
     slow.may_read(request.key).then_some(slow)
 }
 
-/// The owners of the key in the order of their turns, without the one that was asked first.
+/// The owners of the key in the order of their leases, without the one that was asked first.
 fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> Vec<&'o Member> {
     let mut others = owners.in_order(request.key, request.hashed).holders;
     others.retain(|member| member.place != usize::from(search.first));
-    let nearby = (0..others.len().min(NEARBY_MAX)).filter(|turn| search.nearby >> turn & 1 != 0);
-    for (front, turn) in nearby.enumerate() {
-        others[front..=turn].rotate_right(1);
+    let nearby = (0..others.len().min(NEARBY_MAX)).filter(|lease| search.nearby >> lease & 1 != 0);
+    for (front, lease) in nearby.enumerate() {
+        others[front..=lease].rotate_right(1);
     }
     others
 }
@@ -547,9 +547,9 @@ fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> V
 /// A bit for each nearby server among the first [`NEARBY_MAX`] of `members`.
 fn nearby_bits(members: &[&Member], key: &[u8]) -> u16 {
     let is_nearby = nearby_among(members, key);
-    let turns = (0..NEARBY_MAX).zip(members);
-    turns.fold(0, |bits, (turn, member)| {
-        bits | u16::from(is_nearby(member)) << turn
+    let leases = (0..NEARBY_MAX).zip(members);
+    leases.fold(0, |bits, (lease, member)| {
+        bits | u16::from(is_nearby(member)) << lease
     })
 }
 

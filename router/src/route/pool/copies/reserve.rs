@@ -12,12 +12,12 @@ use cluster::transition::CLAIM_TTL;
 use servers::server::FailureReply;
 
 use super::claims::Claimed;
+use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, ask_all};
 use super::owners::Owners;
 use super::rivals::Demand;
 use super::survey::{Batch, Survey};
-use super::turn::Turn;
 use crate::route::engine::TaskContext;
 use crate::route::pool::copy::Claim;
 use crate::route::pool::held::Held;
@@ -36,7 +36,7 @@ fn as_cas(request: OwnedRequest) -> Rc<OwnedRequest> {
 /// Otherwise `lease` keeps what it has got, and `missed` the replicas that have failed.
 pub(super) async fn reserve<'m>(
     owners: &'m Owners,
-    (lease, line): (&Turn<'m>, &Line<'m>),
+    (lease, line): (&KeyLease<'m>, &Line<'m>),
     (request, batch): (&Rc<OwnedRequest>, Batch<'_>),
     missed: &mut Missed<'m>,
     cx: &TaskContext,

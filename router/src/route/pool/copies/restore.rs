@@ -1,7 +1,7 @@
 //! Copies an item to an owner that lacks it, so that the key survives the loss of another server.
 //!
-//! A copy claims the missing key, makes sure that no write has the key's [turn](super::turn), and only then reads
-//! another owner. A write that takes the turn later destroys the claim.
+//! A copy claims the missing key, makes sure that no write has the key's [lease](super::lease), and only then reads
+//! another owner. A write that takes the lease later destroys the claim.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -11,9 +11,9 @@ use cluster::transition::CLAIM_TTL;
 
 use invalidation::MARKER_SUFFIX;
 
+use super::lease::is_taken_at;
 use super::member::{Member, ask_all, copyable};
 use super::owners::Owners;
-use super::turn::is_taken_at;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::route::pool::copy::{Place, claim_missing};
@@ -21,14 +21,14 @@ use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
-/// How often a copy begins again because a write has the turn, and the pause in between. That write gives the server
+/// How often a copy begins again because a write has the lease, and the pause in between. That write gives the server
 /// the item too, unless it is refused.
 const TRIES: usize = 3;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Copies the item to `to` from the first of `holders` that has it.
 async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
-    // A marker is stored without a turn, so a copy could bring an earlier one back. The next write spreads it.
+    // A marker is stored without a lease, so a copy could bring an earlier one back. The next write spreads it.
     let Some(read) = request
         .read_with_cas()
         .filter(|_| !request.key.ends_with(MARKER_SUFFIX))
@@ -40,15 +40,15 @@ async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: 
         let Some(Place::Ours(claim)) = claim_missing(&to.handle, request, CLAIM_TTL, cx).await else {
             return;
         };
-        let turns = holders
+        let leases = holders
             .iter()
             .map(|member| Box::pin(is_taken_at(member, request, cx)));
-        let turns = join_all(turns.collect()).await;
-        let (is_busy, mut value) = (turns.contains(&Some(true)), None);
+        let leases = join_all(leases.collect()).await;
+        let (is_busy, mut value) = (leases.contains(&Some(true)), None);
         for (source, _) in holders
             .iter()
-            .zip(turns)
-            .filter(|(_, turn)| turn.is_some() && !is_busy)
+            .zip(leases)
+            .filter(|(_, lease)| lease.is_some() && !is_busy)
         {
             // A write that has missed the source before the claim has announced it by now.
             if value.is_none() && !source.is(to) && source.may_read(&request.key) {

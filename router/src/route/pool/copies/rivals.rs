@@ -1,16 +1,16 @@
-//! Remembers for which keys other routers want the [turn](super::turn) too. Only these keys need the
+//! Remembers for which keys other routers want the [lease](super::lease) too. Only these keys need the
 //! [line](super::line). This module does no I/O.
 
 use parking_lot::Mutex;
 
 /// A key counts as contested for this many microseconds after the last sign of another router.
 const CONTESTED_US: u64 = 1_000_000;
-/// A write that follows another one within this many microseconds could keep other routers from the turn.
+/// A write that follows another one within this many microseconds could keep other routers from the lease.
 const REPEATED_US: u64 = 100_000;
 /// How many keys are remembered. A key that is forgotten loses only its fair order, until the next sign.
 const SLOTS: usize = 1024;
 
-/// What a router knows of a key when it begins a turn.
+/// What a router knows of a key when it begins a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Demand {
     Rare,
@@ -49,8 +49,8 @@ impl Rivals {
         }
     }
 
-    /// Notes the end of a turn. A contested key keeps its slot against other keys.
-    pub(super) fn note_turn(&self, hash: u64, now_us: u64) {
+    /// Notes the end of a lease. A contested key keeps its slot against other keys.
+    pub(super) fn note_lease(&self, hash: u64, now_us: u64) {
         let mut slot = self.slot(hash);
         if slot.hash == hash || now_us >= slot.contested_until_us {
             (slot.hash, slot.repeated_until_us) = (hash, now_us + REPEATED_US);
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn a_contested_key_is_remembered_for_a_while_whatever_else_is_written() {
         let (rivals, neighbour) = (Rivals::default(), 7 + SLOTS as u64);
-        rivals.note_turn(7, 0);
+        rivals.note_lease(7, 0);
         assert_eq!(
             [
                 rivals.demand(7, 1),
@@ -80,7 +80,7 @@ mod tests {
             [Demand::Repeated, Demand::Rare, Demand::Rare]
         );
         rivals.note_rival(7, 1);
-        rivals.note_turn(neighbour, 2);
+        rivals.note_lease(neighbour, 2);
         assert_eq!(
             [rivals.demand(7, CONTESTED_US), rivals.demand(7, CONTESTED_US + 1)],
             [Demand::Contested, Demand::Rare]

@@ -1,4 +1,4 @@
-//! The first step of a write: takes the key's [turn](super::turn), reads what the owners hold, and chooses the leader.
+//! The first step of a write: takes the key's [lease](super::lease), reads what the owners hold, and chooses the leader.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use servers::clock::Micros;
 
 use super::claims::{self, Claimed};
 use super::effect::needs_value;
+use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, copyable};
 use super::owners::{Owners, Team};
 use super::rivals::Demand;
-use super::turn::Turn;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::held::Held;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
-use crate::wire::request::{Op, OwnedRequest, RequestRef, TURN_LEASE, Value};
+use crate::wire::request::{LEASE_TTL, Op, OwnedRequest, RequestRef, Value};
 
 /// How long a command lets a set go first whose claim it has found. That set may wait for the lease of a router which has
 /// stopped. A claim that stays longer is itself that of such a router.
-const YIELD_MAX: Duration = TURN_LEASE.saturating_add(Duration::from_millis(500));
+const YIELD_MAX: Duration = LEASE_TTL.saturating_add(Duration::from_millis(500));
 /// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
-/// refuses them without a turn.
+/// refuses them without a lease.
 const ADD_TRIES: u32 = 8;
 /// A server that has been marked down for this long counts as dead.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// Returns the requests for one key that wait at this moment. The first is always the same.
 pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
 
-/// What the owners of a key hold while this router has the turn.
+/// What the owners of a key hold while this router has the lease.
 pub(super) struct Survey<'m> {
     pub team: Team<'m>,
     /// The holders that may be read and have answered, in order.
@@ -48,18 +48,18 @@ pub(super) struct Survey<'m> {
     pub value: Option<Value>,
     /// The replicas that got a placeholder together with the request for the lease.
     pub claimed: Option<Vec<Claimed<'m>>>,
-    /// When the router sent the requests that got it the turn.
+    /// When the router sent the requests that got it the lease.
     pub began: Micros,
 }
 
 impl<'m> Survey<'m> {
-    /// Takes the turn, and returns the requests that have waited until then. Later ones cannot rely on these reads.
+    /// Takes the lease, and returns the requests that have waited until then. Later ones cannot rely on these reads.
     /// Returns `None` at the deadline.
     ///
-    /// A batch of `add`s does not wait for the turn if a get would find the item.
+    /// A batch of `add`s does not wait for the lease if a get would find the item.
     pub(super) async fn take(
         owners: &'m Owners,
-        (turn, line, deadline): (&Turn<'m>, &Line<'m>, Micros),
+        (lease, line, deadline): (&KeyLease<'m>, &Line<'m>, Micros),
         (request, batch): (&Rc<OwnedRequest>, Batch<'_>),
         missed: &mut Missed<'m>,
         cx: &TaskContext,
@@ -69,8 +69,8 @@ impl<'m> Survey<'m> {
         loop {
             let mut waiting = batch();
             let is_trying = add_tries < ADD_TRIES && waiting.iter().all(|request| request.op == Op::Add);
-            // A router that has the turn at some server is next anyway, and must not wait for those that wait for it.
-            if !is_trying && turn.is_empty() && line.demand() == Demand::Contested {
+            // A router that has the lease at some server is next anyway, and must not wait for those that wait for it.
+            if !is_trying && lease.is_empty() && line.demand() == Demand::Contested {
                 let everyone = owners.in_order(&request.key, &request.hashed).everyone();
                 line.wait(&everyone, deadline, missed).await;
                 (is_first, waiting) = (false, batch());
@@ -86,10 +86,10 @@ impl<'m> Survey<'m> {
             let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
             // A router that asked everywhere again and again would keep the other servers' turns from its rival.
             let only_at = busy_before.take().map(|busy| [busy]);
-            let asked = turn.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
-            let had_turn = asked.is_empty();
+            let asked = lease.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
+            let had_lease = asked.is_empty();
             let looked = is_first.then(|| line.look(&everyone, missed));
-            // A claim without the turn saves a round trip. It would disturb a rival, so only a lone set risks it.
+            // A claim without the lease saves a round trip. It would disturb a rival, so only a lone set risks it.
             let is_set = std::mem::take(&mut is_first) && request.op == Op::Set && !owners.is_changing();
             let is_well = |member: &&Member| {
                 member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
@@ -106,13 +106,13 @@ impl<'m> Survey<'m> {
                 Some(leader) => {
                     let followers = everyone.iter().filter(|member| !member.is(leader));
                     let claims = claims::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
-                    let busy = turn.answered(asked, missed).await;
+                    let busy = lease.answered(asked, missed).await;
                     let claimed = claims.answered(request, missed, cx).await;
                     (Self::of_set(team, leader, claimed, missed, began), busy)
                 }
                 None => {
                     let survey = Self::read(team, &batch, missed, cx);
-                    let busy = turn.answered(asked, missed).await;
+                    let busy = lease.answered(asked, missed).await;
                     (survey.answered(owners, request, missed, began).await, busy)
                 }
             };
@@ -123,7 +123,7 @@ impl<'m> Survey<'m> {
             let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
             match busy {
                 _ if (busy.is_some() || only_at.is_some()) && batch.iter().all(is_refused) => {
-                    return Some((survey.without_turn(), batch));
+                    return Some((survey.without_lease(), batch));
                 }
                 Some(_) if is_trying => {
                     (add_tries, busy_before) = (add_tries + 1, busy);
@@ -134,27 +134,27 @@ impl<'m> Survey<'m> {
                 None => line.leave(),
             }
             // After a closed connection, requests can change places. A pending delete shows a write that shared no
-            // server with this one. In both cases, only a read after the turn was taken counts.
+            // server with this one. In both cases, only a read after the lease was taken counts.
             let is_outdated =
                 cx.connections_ended() != ended || stamp() != changes && survey.claimed.is_none();
             unchanged.take_if(|(_, held)| *held != survey.held);
             let (since, _) = *unchanged.get_or_insert((began, survey.held));
             if let Some(busy) = busy {
-                if turn.is_empty() {
+                if lease.is_empty() {
                     line.wait(&everyone, deadline, missed).await;
                 }
-                let has_turn = turn.wait_at(busy, deadline, missed).await;
+                let has_lease = lease.wait_at(busy, deadline, missed).await;
                 line.note_rival();
-                has_turn.then_some(())?;
-            } else if is_outdated && !had_turn {
+                has_lease.then_some(())?;
+            } else if is_outdated && !had_lease {
                 continue;
             } else if survey.awaits_lease(request, missed, cx.now()) && cx.now() < deadline {
-                turn.release(missed).await;
-                turn.pause(first_try).await;
+                lease.release(missed).await;
+                lease.pause(first_try).await;
             } else if survey.is_open(owners, request) && cx.now() < since.after(YIELD_MAX) {
-                turn.release(missed).await;
+                lease.release(missed).await;
                 (cx.now() < deadline).then_some(())?;
-                turn.pause(since).await;
+                lease.pause(since).await;
             } else {
                 return Some((survey, batch));
             }
@@ -162,7 +162,7 @@ impl<'m> Survey<'m> {
     }
 
     /// Keeps only what a get would see. The other owners may be in the middle of a write.
-    fn without_turn(mut self) -> Self {
+    fn without_lease(mut self) -> Self {
         self.seen.truncate(1);
         self
     }
@@ -244,7 +244,7 @@ impl<'m> Survey<'m> {
     }
 
     /// Whether the answer to `request` depends on a copy that another request has claimed. That request may be a set
-    /// which waits for the turn, and has not taken effect.
+    /// which waits for the lease, and has not taken effect.
     fn is_open(&self, owners: &Owners, request: &Rc<OwnedRequest>) -> bool {
         let mut claims = self
             .seen

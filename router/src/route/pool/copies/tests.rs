@@ -99,7 +99,7 @@ const TAKE: &str = "a: take | b: take | z: take";
 const RELEASE: &str = "a: release | b: release | z: release";
 
 #[test]
-fn a_set_claims_the_followers_with_its_turn_and_gives_them_the_time_to_live_of_the_leader() {
+fn a_set_claims_the_followers_with_its_lease_and_gives_them_the_time_to_live_of_the_leader() {
     let mut cluster = cluster(["1"; 3]);
     assert_eq!(
         cluster.play("set k 7 100000 1~x~"),
@@ -164,7 +164,7 @@ fn a_command_that_the_item_refuses_changes_no_copy() {
 }
 
 #[test]
-fn an_add_for_a_held_lock_takes_no_turn() {
+fn an_add_for_a_held_lock_takes_no_lease() {
     assert_eq!(
         cluster(["1"; 3]).play("add k 0 0 1~x~"),
         "a: read | => NOT_STORED~"
@@ -250,7 +250,7 @@ fn a_refused_write_gives_the_item_to_the_owners_that_lack_it() {
 }
 
 #[test]
-fn a_set_claims_only_with_the_turn_once_it_has_met_another_router() {
+fn a_set_claims_only_with_the_lease_once_it_has_met_another_router() {
     let mut cluster = cluster(["1"; 3]);
     cluster.nodes.always("b", "ms hearth.turn.", "NS~");
     cluster.play("incr k 1~");
@@ -315,7 +315,7 @@ fn no_command_takes_a_claim_for_an_item() {
 }
 
 #[test]
-fn writes_of_one_key_that_wait_share_a_turn() {
+fn writes_of_one_key_that_wait_share_a_lease() {
     let mut cluster = cluster(["1"; 3]);
     let story = cluster.play_all(&[
         "incr k 1~",
@@ -331,7 +331,7 @@ fn writes_of_one_key_that_wait_share_a_turn() {
 }
 
 #[test]
-fn a_write_waits_for_the_turn_of_another_router_and_gives_up_at_its_deadline() {
+fn a_write_waits_for_the_lease_of_another_router_and_gives_up_at_its_deadline() {
     let mut cluster = cluster(["1"; 3]);
     cluster.nodes.always("b", "ms hearth.turn.", "NS~");
     let story = cluster.play("incr k 1~");
@@ -524,7 +524,7 @@ fn a_set_that_the_leader_has_no_memory_for_stays_at_the_followers() {
 }
 
 #[test]
-fn what_a_router_without_turns_puts_in_the_place_of_a_claim_is_replaced() {
+fn what_a_router_without_leases_puts_in_the_place_of_a_claim_is_replaced() {
     for other in ["set k 0 0 3~old~", CLAIM] {
         let mut cluster = cluster(["1"; 3]);
         cluster.nodes.when("a", "set", Then::Another("b", other));
@@ -534,7 +534,7 @@ fn what_a_router_without_turns_puts_in_the_place_of_a_claim_is_replaced() {
 }
 
 #[test]
-fn a_write_replaces_no_item_that_a_router_without_turns_has_just_added() {
+fn a_write_replaces_no_item_that_a_router_without_leases_has_just_added() {
     for (values, line, before, reply, value) in [
         (["-"; 3], "add k 0 0 1~x~", "ms hearth.turn.", "NOT_STORED~", "7"),
         (["-"; 3], "ma k N30 J9 v~", "mg k", "VA 1~8~", "8"),
@@ -550,7 +550,7 @@ fn a_write_replaces_no_item_that_a_router_without_turns_has_just_added() {
 }
 
 #[test]
-fn a_write_that_has_lost_its_turn_and_missed_an_owner_fails() {
+fn a_write_that_has_lost_its_lease_and_missed_an_owner_fails() {
     for (is_missed, reply) in [
         (false, "STORED~"),
         (true, "SERVER_ERROR the write has taken too long: try again~"),
@@ -619,7 +619,7 @@ fn a_route_above_the_pool_can_fill_a_claim_of_its_own() {
 }
 
 #[test]
-fn only_a_miss_of_mg_with_n_takes_a_turn() {
+fn only_a_miss_of_mg_with_n_takes_a_lease() {
     assert_eq!(
         cluster(["1"; 3]).play("mg k f v N30~"),
         "a: mg k f v~ | => VA 1 f7~1~"
@@ -652,7 +652,7 @@ fn a_get_goes_on_after_a_failure_or_a_miss_and_repairs_the_miss() {
 }
 
 #[test]
-fn nothing_is_copied_while_a_write_has_the_turn() {
+fn nothing_is_copied_while_a_write_has_the_lease() {
     let mut cluster = cluster(["-", "1", "1"]);
     cluster
         .nodes

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal};
 
+use super::lease::is_taken_at;
 use super::owners::Owners;
-use super::turn::is_taken_at;
 use super::uniques::tagged;
 use crate::route::engine::{Handle, TaskContext};
 use crate::wire::reply::Reply;
@@ -48,7 +48,7 @@ pub(super) async fn after_renewal(
 }
 
 /// A write that waits for a stalled leader has claimed the other copies. Reads the key at the member in this `place`
-/// until it has a value, or no write has the turn.
+/// until it has a value, or no write has the lease.
 pub(super) async fn after_write(
     owners: &Owners,
     place: u64,

@@ -1,5 +1,5 @@
 //! Runs the commands that change a key. All kinds take the same steps, while the router has the key's
-//! [turn](super::turn). `docs/model/writes.rs` checks every schedule.
+//! [lease](super::lease). `docs/model/writes.rs` checks every schedule.
 //!
 //! ```text
 //! 1  all, at once      take the turn, mg KEY c …       the first owner with the item is the leader
@@ -12,7 +12,7 @@
 //! | command | difference |
 //! |---|---|
 //! | one that the item refuses | ends after step 1. Owners that lack the item then get [a copy](super::restore) |
-//! | `set` | sends steps 1 and 2 together, unless other routers have lately wanted the turn |
+//! | `set` | sends steps 1 and 2 together, unless other routers have lately wanted the lease |
 //! | `add` | [does so too](super::reserve) after its first read has missed, and claims the leader as well |
 //! | `delete` | claims the leader too, and has no step 3 |
 //! | `touch`, `gat` | go to all copies after step 1, because they change no value |
@@ -29,6 +29,7 @@ use servers::server::FailureReply;
 
 use super::claims::{self, Claimed};
 use super::effect::{effect, is_not_numeric, needs_value};
+use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, copyable, may_have_done};
 use super::owners::Owners;
@@ -36,7 +37,6 @@ use super::read::Start;
 use super::reserve::reserve;
 use super::rivals::Rivals;
 use super::survey::{Batch, Survey};
-use super::turn::Turn;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::{Subrequest, join_all, unix};
@@ -70,7 +70,7 @@ struct Loss {
     /// The place of each reply that the router has made up, and what the client gets if no follower takes the value.
     /// `None` lets the request try again.
     made_up: Vec<(usize, Option<Reply>)>,
-    /// Whether the value depends on what the leader held before the turn.
+    /// Whether the value depends on what the leader held before the lease.
     needs_item: bool,
 }
 
@@ -85,7 +85,7 @@ struct Write<'m, 't> {
     cx: &'m TaskContext,
     /// Any request for the key.
     request: &'m Rc<OwnedRequest>,
-    turn: &'t Turn<'m>,
+    lease: &'t KeyLease<'m>,
     missed: Missed<'m>,
     survey: Survey<'m>,
     claimed: Vec<Claimed<'m>>,
@@ -93,9 +93,9 @@ struct Write<'m, 't> {
     /// Whether the followers have been claimed, and whether the leader has got a command since.
     is_prepared: bool,
     has_run: bool,
-    /// Whether the survey cannot be relied on, for example because of a write that takes no turns.
-    needs_new_turn: bool,
-    /// Whether the value no longer depends on the one before the turn.
+    /// Whether the survey cannot be relied on, for example because of a write that takes no leases.
+    needs_new_lease: bool,
+    /// Whether the value no longer depends on the one before the lease.
     is_replaced: bool,
     /// The cas unique that the client of the last command has chosen with the meta flag `E`.
     assigned: Option<u64>,
@@ -104,7 +104,7 @@ struct Write<'m, 't> {
     lacking: Vec<&'m Member>,
 }
 
-/// What a turn is taken for.
+/// What a lease is taken for.
 #[derive(Clone, Copy)]
 pub(super) struct Order<'m> {
     /// The first request of each batch.
@@ -114,7 +114,7 @@ pub(super) struct Order<'m> {
     pub deadline: Micros,
 }
 
-/// Runs requests for one key in one turn. Returns `None` if other writes have kept the turn until the deadline.
+/// Runs requests for one key in one turn. Returns `None` if other writes have kept the lease until the deadline.
 pub(super) async fn write<'m>(
     owners: &'m Owners,
     rivals: &'m Rivals,
@@ -122,18 +122,18 @@ pub(super) async fn write<'m>(
     cx: &'m TaskContext,
 ) -> Option<Written<'m>> {
     let request = order.request;
-    let (turn, line) = (Turn::of(request, cx), Line::of(request, rivals, cx));
+    let (lease, line) = (KeyLease::of(request, cx), Line::of(request, rivals, cx));
     let work = async {
-        let (mut missed, waits) = (Missed::default(), (&turn, &line, order.deadline));
+        let (mut missed, waits) = (Missed::default(), (&lease, &line, order.deadline));
         let (requests, mut taken) = ((request, order.batch), None);
         if order.purpose == Purpose::NewItem {
-            taken = reserve(owners, (&turn, &line), requests, &mut missed, cx).await;
+            taken = reserve(owners, (&lease, &line), requests, &mut missed, cx).await;
         }
         if taken.is_none() {
             taken = Survey::take(owners, waits, requests, &mut missed, cx).await;
         }
         let Some((mut survey, batch)) = taken else {
-            drop(turn.release(&missed));
+            drop(lease.release(&missed));
             return None;
         };
         // A slow server would lose its copy to a pending delete. It is asked again if that leaves time for the steps.
@@ -150,14 +150,14 @@ pub(super) async fn write<'m>(
             owners,
             cx,
             request,
-            turn: &turn,
+            lease: &lease,
             missed,
             claimed: survey.claimed.take().unwrap_or_default(),
             survey,
             result: NewValue::AtLeader,
             is_prepared: false,
             has_run: false,
-            needs_new_turn: slow.is_some(),
+            needs_new_lease: slow.is_some(),
             is_replaced: false,
             assigned: None,
             loss: None,
@@ -170,12 +170,12 @@ pub(super) async fn write<'m>(
                 write.prepare(Whom::Followers).await;
                 write
                     .replies
-                    .extend((!write.needs_new_turn).then(|| Reply::nothing(request)));
+                    .extend((!write.needs_new_lease).then(|| Reply::nothing(request)));
             }
         }
         Some(write.finish().await)
     };
-    let written = turn.renewed_during(work).await;
+    let written = lease.renewed_during(work).await;
     line.end();
     written
 }
@@ -234,8 +234,8 @@ impl<'m> Write<'m, '_> {
         while let rest @ [first, ..] = &batch[self.replies.len()..]
             && steps < STEPS_MAX
             && self.loss.is_none()
-            && !self.needs_new_turn
-            && !self.turn.may_have_ended()
+            && !self.needs_new_lease
+            && !self.lease.may_have_ended()
         {
             let request = self.for_leader(first);
             let refusal = self.refusal(&request);
@@ -354,7 +354,7 @@ impl<'m> Write<'m, '_> {
             .push(self.missed.answer_missing(reply, self.owners.ledger()));
     }
 
-    /// Whether the pool changes from or to one copy. Other routers may then write to its server without turns, and would
+    /// Whether the pool changes from or to one copy. Other routers may then write to its server without leases, and would
     /// take a claim there for an item.
     fn has_plain_writers(&self) -> bool {
         self.owners.is_changing() && self.survey.team.holders.len() == 1
@@ -370,7 +370,7 @@ impl<'m> Write<'m, '_> {
             let is_claimed = self.claimed.iter().any(|claimed| claimed.member.is(member));
             !(is_claimed || self.missed.has(member) || member.is(leader) && spares_leader)
         };
-        // Markers and the writes of earlier releases take no turn. They are decided at the first owner.
+        // Markers and the writes of earlier releases take no lease. They are decided at the first owner.
         let guarded = seen
             .first()
             .filter(|(first, held)| whom != Whom::Everyone && held.is_absent() && is_open(first));
@@ -388,12 +388,12 @@ impl<'m> Write<'m, '_> {
         let open = team.everyone().into_iter().filter(is_open);
         let asked = claims::ask(open.map(with_held), self.request, self.cx);
         let claimed = asked.answered(self.request, &mut self.missed, self.cx).await;
-        self.needs_new_turn = guarded.is_some_and(|(first, _)| {
+        self.needs_new_lease = guarded.is_some_and(|(first, _)| {
             !self.missed.has(first) && claimed.iter().all(|claimed| !claimed.member.is(first))
         });
         self.claimed.extend(claimed);
         self.is_prepared = true;
-        if !spares_leader && !self.needs_new_turn {
+        if !spares_leader && !self.needs_new_lease {
             let own = self.claimed.iter().find(|claimed| claimed.member.is(leader));
             let claim = own.and_then(|own| own.claim);
             self.survey.held = claim.map_or(Held::Nothing, |claim| Held::Claim(claim.cas()));
@@ -413,7 +413,7 @@ impl<'m> Write<'m, '_> {
     /// Returns whether the leader had the item, if that can differ from what the survey has found.
     async fn clear(&mut self) -> Option<bool> {
         if host::without(host::Rule::DeletesClaim) {
-            drop(self.turn.release(&self.missed));
+            drop(self.lease.release(&self.missed));
             for member in self.survey.team.everyone() {
                 claims::delete(member, self.request, &mut self.missed, self.cx).await;
             }
@@ -489,7 +489,7 @@ impl<'m> Write<'m, '_> {
         let others = Vec::from_iter(others);
         for (request, reply) in plain.iter().zip(asked) {
             let (mut reply, mut next) = (reply.await, 1);
-            // A set that waits for the turn may have claimed the first copy.
+            // A set that waits for the lease may have claimed the first copy.
             while let Some(other) = having.get(next).filter(|_| !is_done(&reply)) {
                 if reply.failed() {
                     self.missed.add(having[next - 1], reply);
@@ -530,7 +530,7 @@ impl<'m> Write<'m, '_> {
             // Without the value, the claims would destroy the last copies.
             let found = self.read_leader(None).await.ok();
             let Some((_, value)) = found.filter(|(held, _)| !held.is_absent()) else {
-                self.needs_new_turn = true;
+                self.needs_new_lease = true;
                 return;
             };
             self.survey.value = value;
@@ -562,7 +562,7 @@ impl<'m> Write<'m, '_> {
                 .replies
                 .extend(run.iter().map(|_| error.clone().failing_as(gets)));
         }
-        if self.turn.may_have_ended() || self.needs_new_turn {
+        if self.lease.may_have_ended() || self.needs_new_lease {
             return;
         }
         let ended = cx.connections_ended();
@@ -663,7 +663,7 @@ impl<'m> Write<'m, '_> {
     ) {
         let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
         for ((request, form), reply) in run.iter().zip(forms).zip(replies) {
-            // A write that takes no turns has come between. The command is decided again.
+            // A write that takes no leases has come between. The command is decided again.
             if matches!(reply.kind(), Kind::Exists | Kind::NotFound)
                 && form.cas_compared().is_some_and(|cas| cas != 0)
                 && request.cas_checked().is_none()
@@ -734,7 +734,7 @@ impl<'m> Write<'m, '_> {
     async fn finish(mut self) -> Written<'m> {
         let (request, leader, cx) = (self.request, self.survey.leader, self.cx);
         if !self.is_prepared && self.claimed.is_empty() {
-            drop(self.turn.release(&self.missed));
+            drop(self.lease.release(&self.missed));
             return self.written();
         }
         // A missed server may have got a copy of the old value since it was announced.
@@ -752,7 +752,7 @@ impl<'m> Write<'m, '_> {
                 .iter()
                 .filter_map(|claimed| self.end(claimed, value.as_ref())),
         );
-        let released = self.turn.release(&self.missed);
+        let released = self.lease.release(&self.missed);
         let (mut copies, mut disturbed) = (Vec::new(), Vec::new());
         for (member, reply) in ends {
             let reply = reply.await;
@@ -808,7 +808,7 @@ impl<'m> Write<'m, '_> {
     ) -> Option<(&'m Member, Subrequest)> {
         let (request, cx) = (self.request, self.cx);
         let Some(claim) = claim.map(|claim| claim.on(&member.account, cx)) else {
-            // A server without claims may have got a value from a write that takes no turns.
+            // A server without claims may have got a value from a write that takes no leases.
             return Some((
                 member,
                 member.ask(&Rc::new(request.delete().filter(|_| self.has_run)?), cx),
@@ -826,7 +826,7 @@ impl<'m> Write<'m, '_> {
                     false => store,
                 }
             }
-            // A set that waits for the turn may have destroyed this copy. The claim makes other writes wait for it.
+            // A set that waits for the lease may have destroyed this copy. The claim makes other writes wait for it.
             None if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,
             None => request.give_back(claim.cas())?,
         };

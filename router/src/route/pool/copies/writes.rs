@@ -1,5 +1,5 @@
 //! The writes to a pool with copies. Those for one key wait for each other, whichever worker has got them. They share a
-//! [turn](super::turn), so a router asks for it once.
+//! [lease](super::lease), so a router asks for it once.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ pub(super) struct Writes {
     shared: Arc<SharedWrites>,
 }
 
-fn no_turn() -> Reply {
+fn no_lease() -> Reply {
     Reply::server_error("other writes of the key take too long: try again")
 }
 
@@ -138,10 +138,10 @@ impl Writes {
                 }
             }
         }
-        no_turn()
+        no_lease()
     }
 
-    /// Lets all owners miss a `set`. It needs no turn, because it changes nothing at the servers.
+    /// Lets all owners miss a `set`. It needs no lease, because it changes nothing at the servers.
     pub(super) async fn shed(&self, request: &OwnedRequest, cx: &TaskContext) -> Reply {
         let (everyone, mut missed) = (
             self.owners.of(&request.key, &request.hashed).everyone(),
@@ -153,14 +153,14 @@ impl Writes {
         }
         missed.announce(request, cx).await;
         missed.answer_missing(
-            missed.failure.clone().unwrap_or_else(no_turn),
+            missed.failure.clone().unwrap_or_else(no_lease),
             self.owners.ledger(),
         )
     }
 
     /// What a get would find at once. An item refuses the `add`, so clients that wait for a lock do not delay its holder.
     ///
-    /// A follower can hold a marker that the leader never had, so only a turn decides about markers.
+    /// A follower can hold a marker that the leader never had, so only a lease decides about markers.
     async fn read_before_add(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Held> {
         if request.op != Op::Add || request.key.ends_with(MARKER_SUFFIX) {
             return None;
@@ -192,6 +192,6 @@ impl Writes {
                 return None;
             }
         }
-        Some(no_turn())
+        Some(no_lease())
     }
 }

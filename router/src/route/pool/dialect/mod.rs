@@ -21,7 +21,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use client::Version;
-use invalidation::internal::is_turn;
+use invalidation::internal::is_key_lease;
 use invalidation::own_items::{HELLO, MARKER_SUFFIX};
 use servers::limited::{self, Lack};
 use servers::server::Server;
@@ -129,7 +129,7 @@ impl Lane {
     }
 
     fn needs_hello(&self, dialect: Dialect, key: &[u8], ended: u64) -> bool {
-        (key.ends_with(MARKER_SUFFIX) || is_turn(key))
+        (key.ends_with(MARKER_SUFFIX) || is_key_lease(key))
             && matches!(dialect, Dialect::Meta(_))
             && self.greeted.get() != Some(ended)
     }

@@ -1,6 +1,6 @@
 //! The *turn* of a key: the right to write it, which one router has at a time.
 //!
-//! A router takes the turn by adding a small item on each owner that answers. Any two routers that share a server thus
+//! A router takes the lease by adding a small item on each owner that answers. Any two routers that share a server thus
 //! exclude each other, even if they disagree on the leader. The item is a lease: it expires after one to two seconds,
 //! and a write that lasts longer renews it.
 
@@ -18,17 +18,17 @@ use crate::route::engine::TaskContext;
 use crate::route::engine::deadline::CHECK_EVERY;
 use crate::route::engine::task::Subrequest;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{OwnedRequest, TURN_LEASE};
+use crate::wire::request::{LEASE_TTL, OwnedRequest};
 
 /// Servers count whole seconds, so a lease can be this short. It is even shorter if memcached's clock skips a second,
 /// which the release then shows.
-const STANDS: Duration = TURN_LEASE.saturating_sub(Duration::from_secs(1));
+const STANDS: Duration = LEASE_TTL.saturating_sub(Duration::from_secs(1));
 
-/// Requests for the turn that are under way.
+/// Requests for the lease that are under way.
 pub(super) type Asked<'m> = Vec<(&'m Member, Subrequest)>;
 
-pub(super) struct Turn<'m> {
-    /// The request that takes the turn.
+pub(super) struct KeyLease<'m> {
+    /// The request that takes the lease.
     take: Rc<OwnedRequest>,
     cx: &'m TaskContext,
     /// The servers that have answered, each with the cas unique of the item. Some servers cannot keep one.
@@ -39,10 +39,10 @@ pub(super) struct Turn<'m> {
     may_have_ended: Cell<bool>,
 }
 
-impl<'m> Turn<'m> {
+impl<'m> KeyLease<'m> {
     pub(super) fn of(request: &OwnedRequest, cx: &'m TaskContext) -> Self {
         Self {
-            take: Rc::new(request.take_turn()),
+            take: Rc::new(request.take_lease()),
             cx,
             taken: RefCell::default(),
             unread: RefCell::default(),
@@ -74,7 +74,7 @@ impl<'m> Turn<'m> {
         for (member, has_item) in leases.chain(early.map(|(member, _)| (member, true))) {
             self.may_have_ended.update(|may| may || is_late);
             if has_item {
-                self.cx.detach(&member.handle, &Rc::new(self.take.renew_turn()));
+                self.cx.detach(&member.handle, &Rc::new(self.take.renew_lease()));
             }
         }
     }
@@ -84,7 +84,7 @@ impl<'m> Turn<'m> {
         self.may_have_ended.get()
     }
 
-    /// Asks for the turn at those of `members` that have not given it yet.
+    /// Asks for the lease at those of `members` that have not given it yet.
     pub(super) fn ask(&self, members: &[&'m Member], missed: &Missed<'m>) -> Asked<'m> {
         let taken = self.taken.borrow();
         let is_open =
@@ -95,7 +95,7 @@ impl<'m> Turn<'m> {
             .collect()
     }
 
-    /// Awaits the answers. Returns the first server at which another router has the turn. This router then keeps the
+    /// Awaits the answers. Returns the first server at which another router has the lease. This router then keeps the
     /// turn only at the servers before that one, so that no two routers wait for each other.
     pub(super) async fn answered(&self, asked: Asked<'m>, missed: &mut Missed<'m>) -> Option<&'m Member> {
         let mut busy = Vec::new();
@@ -117,7 +117,7 @@ impl<'m> Turn<'m> {
         Some(first)
     }
 
-    /// Asks one server until it gives the turn or fails. Returns false at the deadline.
+    /// Asks one server until it gives the lease or fails. Returns false at the deadline.
     pub(super) async fn wait_at(
         &self,
         member: &'m Member,
@@ -144,7 +144,7 @@ impl<'m> Turn<'m> {
             .await;
     }
 
-    /// Whether no server has given this router the turn.
+    /// Whether no server has given this router the lease.
     pub(super) fn is_empty(&self) -> bool {
         self.taken.borrow().is_empty()
     }
@@ -154,12 +154,12 @@ impl<'m> Turn<'m> {
         let released = taken.extract_if(.., |(member, _)| is_meant(member));
         // Also a server that is set aside must not keep the item.
         let release = |(member, cas): (&Member, Option<u64>)| {
-            Some(self.cx.ask(&member.handle, &Rc::new(self.take.end_turn(cas?))))
+            Some(self.cx.ask(&member.handle, &Rc::new(self.take.end_lease(cas?))))
         };
         released.map(release).collect()
     }
 
-    /// Gives the turn back at once. The future says whether this router has had it all the time.
+    /// Gives the lease back at once. The future says whether this router has had it all the time.
     pub(super) fn release(&self, missed: &Missed<'m>) -> impl Future<Output = bool> + use<> {
         drop(self.release_where(|member| missed.has(member)));
         let replies = self.release_where(|_| true);
@@ -173,14 +173,14 @@ impl<'m> Turn<'m> {
     }
 }
 
-/// Whether a write has the turn of the key at this server, or `None` if the server fails. The question is sent before
+/// Whether a write has the lease of the key at this server, or `None` if the server fails. The question is sent before
 /// the first poll.
 pub(super) fn is_taken_at(
     member: &Member,
     request: &OwnedRequest,
     cx: &TaskContext,
 ) -> impl Future<Output = Option<bool>> + use<> {
-    let reply = member.ask(&Rc::new(request.ask_for_turn()), cx);
+    let reply = member.ask(&Rc::new(request.ask_for_lease()), cx);
     async move {
         Some(reply.await)
             .filter(|reply| !reply.failed())
