@@ -92,7 +92,7 @@ pub use request::{
 };
 pub use response::Response;
 
-/// The client flags of a claim: an empty item that a router stores under a key while it copies or deletes the key.
+/// The client flags of a placeholder: an empty item that a router stores under a key while it copies or deletes the key.
 /// They include none of the bits that route handles use.
 pub const CLAIM_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
 

@@ -24,10 +24,10 @@ pub struct Client {
     /// The receive buffer. `received[at..]` has not been consumed yet.
     received: Vec<u8>,
     at: usize,
-    hides_claims: bool,
+    hides_placeholders: bool,
 }
 
-/// The client flags of a claim: the empty item that a router leaves on a server while it writes or copies a key.
+/// The client flags of a placeholder: the empty item that a router leaves on a server while it writes or copies a key.
 const CLAIM_FLAGS: &str = "1213355080";
 
 impl Client {
@@ -39,11 +39,11 @@ impl Client {
         }
     }
 
-    /// Connects to a server behind a router. Gets then miss the claims of copies that run in the background.
+    /// Connects to a server behind a router. Gets then miss the placeholders of copies that run in the background.
     #[track_caller]
     pub fn behind_router(addr: SocketAddr) -> Self {
         Self {
-            hides_claims: true,
+            hides_placeholders: true,
             ..Self::connect(addr)
         }
     }
@@ -57,7 +57,7 @@ impl Client {
             stream,
             received: Vec::new(),
             at: 0,
-            hides_claims: false,
+            hides_placeholders: false,
         })
     }
 
@@ -253,7 +253,7 @@ impl Client {
             };
             let mut fields = fields.split(' ');
             let answered = fields.next().unwrap_or_default();
-            let is_hidden = fields.next() == Some(CLAIM_FLAGS) && self.hides_claims;
+            let is_hidden = fields.next() == Some(CLAIM_FLAGS) && self.hides_placeholders;
             let length = fields.next().and_then(|length| length.parse::<usize>().ok());
             let Some(length) = length else {
                 return Err(io::Error::other(format!("header {text:?}")));

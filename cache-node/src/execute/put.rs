@@ -130,7 +130,7 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
     cx.sample(lookup, Touch::Put);
     match outcome.found {
         _ if outcome.status != Status::Done => {}
-        // A router's claim is no value. It takes the place of one when a key with copies is deleted.
+        // A router's placeholder is no value. It takes the place of one when a key with copies is deleted.
         found if request.flags == protocol::CLAIM_FLAGS => {
             if found.is_some_and(|found| found.len > 0) {
                 cx.node.miss_reasons.deleted(request.key, cx.at, true);
@@ -188,9 +188,9 @@ fn whole<'a>(request: &Put<'a>, expires: Option<Seconds>) -> NewItem<'a> {
 
 fn decide<'a>(request: &Put<'a>, expires: Option<Seconds>, item: Option<&Item<'_>>) -> (Change<'a>, Status) {
     let whole = whole(request, expires);
-    // Anything that is added to a router's claim would turn it into a value.
-    let is_claim = |item: &Item<'_>| item.flags == protocol::CLAIM_FLAGS && item.value.is_empty();
-    let item = item.filter(|item| !(request.extends() && is_claim(item)));
+    // Anything that is added to a router's placeholder would turn it into a value.
+    let is_placeholder = |item: &Item<'_>| item.flags == protocol::CLAIM_FLAGS && item.value.is_empty();
+    let item = item.filter(|item| !(request.extends() && is_placeholder(item)));
     match (request.mode, request.compare, item) {
         (SetMode::Add, _, None) => (Change::Put(whole), Status::Done),
         (SetMode::Add, _, Some(_)) => (Change::Keep, Status::NotStored),

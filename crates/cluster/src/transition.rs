@@ -33,7 +33,7 @@ pub const FORMAT: u32 = 1;
 /// The record format for a pool that is resized at the same time as another pool. Earlier releases support
 /// only one resize at a time. They cannot read this format and wait until the resize is over.
 pub const FORMAT_OF_SEVERAL: u32 = 2;
-/// How long a claim on a key that is being copied lasts. Claims expire because the router that holds one may
+/// How long a placeholder on a key that is being copied lasts. Placeholders expire because the router that holds one may
 /// have died.
 pub const CLAIM_TTL: Duration = Duration::from_secs(5);
 /// The former name of [`CLAIM_TTL`].

@@ -1,14 +1,14 @@
 //! Sorts the events of one server into requests of clients, and requests that routers send for their own work.
 //!
 //! In a pool with copies, a router takes a key's *turn* for each write. Until it gives the lease back, it reads the key
-//! several times and stores empty claims. It also stores a claim before it gives a server a missing copy.
+//! several times and stores empty claims. It also stores a placeholder before it gives a server a missing copy.
 
 use std::collections::HashMap;
 
 use invalidation::internal::{is_key_lease, lease_of};
 use invalidation::own_items::is_own_item;
 
-/// A lease or a claim is a lease, which ends after this long.
+/// A lease or a placeholder is a lease, which ends after this long.
 const LEASE_MICROS: u64 = 2_000_000;
 /// The most keys on which routers work at the same time.
 const OPEN_MAX: usize = 1 << 16;

@@ -17,7 +17,7 @@ use servers::{clock, proxy};
 use service::internal::look_up_in_thread;
 use tokio::time::timeout;
 
-use crate::control::holds_claims;
+use crate::control::holds_placeholders;
 use crate::shared::Shared;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -144,7 +144,7 @@ pub(super) async fn lacks_to_give(shared: &Shared, server: &Server) -> Option<La
 /// What a server lacks to take the items of other servers. `None` also if it does not answer.
 pub(super) async fn lacks_to_take(shared: &Shared, server: &Server) -> Option<Lack> {
     let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
-    (!holds_claims(&mut connection, server).await.ok()?).then_some(Lack::Claims)
+    (!holds_placeholders(&mut connection, server).await.ok()?).then_some(Lack::Claims)
 }
 
 /// Whether a server forwards requests to others. False if it does not answer.

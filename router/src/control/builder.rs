@@ -255,10 +255,10 @@ impl Builder {
                 }
                 _ => self.find(base, name, &before).and_then(|placed| {
                     let moving = Moving::new(&placed.view, &self.shared.change.moving)?;
-                    // An earlier router process may have crashed while copying keys, and left its claims
+                    // An earlier router process may have crashed while copying keys, and left its placeholders
                     // (placeholder items) on the servers.
                     if record.phase != Phase::Fence && !record.cold {
-                        moving.expect_claims();
+                        moving.expect_placeholders();
                     }
                     Some(moving)
                 }),

@@ -1,7 +1,7 @@
 //! Knows which background jobs run, and how far their copying has come. This module does no I/O and reads no clock.
 //!
 //! The crate `control` names all jobs that should run. A job that it no longer names is aborted. A job that copies is
-//! only asked to stop, because it must remove its claims from the servers. It counts as running until it has.
+//! only asked to stop, because it must remove its placeholders from the servers. It counts as running until it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::clean_ups::StaleKeys;
-use super::copy_keys::holds_claims;
+use super::copy_keys::holds_placeholders;
 use super::machines::{Candidate, Comparison, Past};
 use super::same_server::{PROBE_MIN, Stats, expect_no_member, stats_of};
 use crate::server_lists::other_routers;
@@ -207,7 +207,7 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
             return Ok(Outcome::Proxy);
         }
         let mut connection = connection(server, &shared.settings.tls, time_limit).await?;
-        if !holds_claims(&mut connection, server).await? {
+        if !holds_placeholders(&mut connection, server).await? {
             return Ok(Outcome::Refused(format!(
                 "{} cannot accept migrated items",
                 server.name

@@ -43,7 +43,7 @@ mod driver;
 mod handle;
 
 pub(crate) use command::{KeyMigration, Latest, ListChange, ListsInForce};
-pub(crate) use copy_keys::{expected_seconds, holds_claims, own_hits};
+pub(crate) use copy_keys::{expected_seconds, holds_placeholders, own_hits};
 pub(crate) use copy_limit::CopyLimit;
 pub(crate) use driver::{Driver, Place};
 pub(crate) use error::ChangeError;

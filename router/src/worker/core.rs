@@ -22,7 +22,7 @@ use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
 use crate::route::engine::walk::{self, RequestTable};
 use crate::route::engine::{Builder, Handle};
-use crate::route::pool::copy::past_claims_until;
+use crate::route::pool::copy::past_placeholders_until;
 use crate::route::state::gate::ClosedRoute;
 use crate::route::state::recovery::Recovery;
 use crate::route::tree::Config;
@@ -313,7 +313,7 @@ impl Core {
         let mut root = builder.once(&config.root);
         // A process that has crashed just before this one may have left claims in a pool that has no copies any more.
         if is_young && earlier_copies > 0 && earlier_copies == worker.routes_with_copies.get() {
-            root = past_claims_until(root, Micros(0).after(CLAIM_TTL));
+            root = past_placeholders_until(root, Micros(0).after(CLAIM_TTL));
         }
         // Only servers of pools that a route uses are connected.
         let Builder { named, .. } = builder;

@@ -345,7 +345,7 @@ impl RequestSink for Core {
     }
 }
 
-/// Whether nothing is left of the old item if the server stores this. The claim of a write to replicas counts as a delete.
+/// Whether nothing is left of the old item if the server stores this. The placeholder of a write to replicas counts as a delete.
 /// A copy does not count, because its value can be older than the write that the server has missed.
 fn replaces_item(request: &RequestRef<'_>) -> bool {
     request.op == Op::Set && !request.is_copy()

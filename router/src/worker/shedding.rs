@@ -240,7 +240,12 @@ impl Core {
         );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
         let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
-        if is_open && is_final && is_checked && is_clients && !request.has_condition() && !request.is_claim()
+        if is_open
+            && is_final
+            && is_checked
+            && is_clients
+            && !request.has_condition()
+            && !request.is_placeholder()
         {
             self.clean_up_later(to, request);
         }

@@ -45,7 +45,7 @@ fn the_threads_of_two_routers_lose_no_increment_and_repeat_none() {
 
 #[test]
 #[ignore = "needs memcached"]
-fn memcached_1_6_12_keeps_no_turn_and_no_claim_after_a_write() {
+fn memcached_1_6_12_keeps_no_turn_and_no_placeholder_after_a_write() {
     with_memcached(|_| {
         let servers = [(); 2].map(|()| OldMemcached::start(Release::NoConditionalDelete));
         let list = format!("{},{}", servers[0].addr(), servers[1].addr());

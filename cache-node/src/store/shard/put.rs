@@ -69,7 +69,7 @@ impl Staged<'_> {
 }
 
 impl NewItem<'_> {
-    /// What the item adds to the count of stored items. A router's claims and turns hold no value.
+    /// What the item adds to the count of stored items. A router's placeholders and turns hold no value.
     #[inline(always)]
     pub(super) fn values(&self) -> u64 {
         u64::from(self.flags != protocol::CLAIM_FLAGS)

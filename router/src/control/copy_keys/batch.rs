@@ -1,5 +1,5 @@
 //! Copies one batch of items between two servers: claims the keys at the new one, reads them at the old one, and
-//! stores them under their claims. It goes in portions that fit into the windows of both servers.
+//! stores them under their placeholders. It goes in portions that fit into the windows of both servers.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -27,15 +27,15 @@ use crate::route::pool::transition::Moving;
 use crate::upstream::error_replies::{Peer, is_failure};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{
-    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_lease, write_claim, write_meta_get,
-    write_store_under,
+    Condition, CopiedItem, Op, OwnedRequest, ReplyFormat, write_ask_for_lease, write_meta_get,
+    write_placeholder, write_store_under,
 };
 
 /// How often a batch tries the keys that another copy has claimed, and the pause in between. The rest waits for
 /// the next pass over the key list.
 const CONTESTED_TRIES: usize = 20;
 const CONTESTED_PAUSE: Duration = Duration::from_millis(10);
-/// How often the items of a batch may outlast their claims. The windows make each try smaller.
+/// How often the items of a batch may outlast their placeholders. The windows make each try smaller.
 const SLOW_TRIES: usize = 3;
 /// How often an item that clients have read is read at its new server. Both memcached and `cache-node` protect an item
 /// from its second read on.
@@ -115,8 +115,8 @@ impl Batches<'_> {
             }
             sleep(CONTESTED_PAUSE).await;
         }
-        self.moving.expect_claims();
-        // A list is read again when the claims have expired. The keys that a server has missed are only offered once.
+        self.moving.expect_placeholders();
+        // A list is read again when the placeholders have expired. The keys that a server has missed are only offered once.
         Ok(if self.is_mending {
             Err(Missed::Contested(rest.into_iter().cloned().collect()))
         } else {
@@ -149,10 +149,10 @@ impl Batches<'_> {
             Ok(ended) => ended,
             Err(missed) => return Ok(Err(missed)),
         };
-        // Servers count whole seconds, so a claim can end a second early.
+        // Servers count whole seconds, so a placeholder can end a second early.
         ended.has_expired =
             !ended.lacking.is_empty() && clock::now() - began >= CLAIM_TTL - Duration::from_secs(1);
-        // The claim of another copy may be in the way. That copy may fail, or its router may have stopped.
+        // The placeholder of another copy may be in the way. That copy may fail, or its router may have stopped.
         occupied.append(&mut ended.lacking);
         let Ok(lacking) = without_item(connection, &occupied).await else {
             return Ok(Err(Missed::NewOwner));
@@ -174,32 +174,40 @@ impl Batches<'_> {
         occupied: &mut Vec<&'k [u8]>,
         took: &mut Took,
     ) -> io::Result<Result<Ended<'k>, Missed>> {
-        let claim = |key: &[u8], wire: &mut BytesMut| {
-            write_claim(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
+        let placeholder = |key: &[u8], wire: &mut BytesMut| {
+            write_placeholder(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
         };
-        let Ok(claims) = timed(&mut took.at_target, ask_each(to, keys.iter().copied(), claim)).await else {
-            self.moving.lose_claim();
+        let Ok(placeholders) = timed(
+            &mut took.at_target,
+            ask_each(to, keys.iter().copied(), placeholder),
+        )
+        .await
+        else {
+            self.moving.lose_placeholder();
             return Ok(Err(Missed::NewOwner));
         };
-        let claimed = keys.iter().zip(claims).filter_map(|(key, reply)| {
+        let placed = keys.iter().zip(placeholders).filter_map(|(key, reply)| {
             if reply.as_ref()?.kind() == Kind::NotStored {
                 occupied.push(key);
                 return None;
             }
-            let claimed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
-            Some((*key, claimed.meta_flag(b'c').filter(|claim| *claim != 0)?))
+            let placed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
+            Some((
+                *key,
+                placed.meta_flag(b'c').filter(|placeholder| *placeholder != 0)?,
+            ))
         });
-        let (keys, claims): (Vec<&[u8]>, Vec<u64>) = claimed.unzip();
+        let (keys, placeholders): (Vec<&[u8]>, Vec<u64>) = placed.unzip();
         // A write that has the key's lease may already have claimed or announced the new server. The key is tried again.
         let Ok(mut busy) = self.leases(to, &keys).await else {
-            self.moving.lose_claim();
+            self.moving.lose_placeholder();
             return Ok(Err(Missed::NewOwner));
         };
         let at_source = self.leases(from, &keys).await;
         let mut failure = at_source.map(|taken| busy.extend(taken)).err();
         occupied.extend(&busy);
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
-        // claim has a pending delete by now, and a later write removes the claim.
+        // claim has a pending delete by now, and a later write removes the placeholder.
         // Routers without a coordinator flag a whole replica instead, which only the second check sees.
         let replica = self.ledger.replica(self.server);
         let may_read = |key: &[u8]| {
@@ -221,10 +229,10 @@ impl Batches<'_> {
         }
         let ended = timed(
             &mut took.at_target,
-            self.end_claims(to, &keys, &claims, items, popular),
+            self.end_placeholders(to, &keys, &placeholders, items, popular),
         )
         .await;
-        let ended = ended.inspect_err(|_| self.moving.lose_claim());
+        let ended = ended.inspect_err(|_| self.moving.lose_placeholder());
         match failure {
             Some(error) => Err(error),
             None if is_closed => Ok(Err(Missed::Closed)),
@@ -246,23 +254,23 @@ impl Batches<'_> {
         Ok(taken.map(|(key, _)| *key).collect())
     }
 
-    /// Ends each claim: stores the item, or gives the claim back if there is none or the server refuses it.
-    async fn end_claims<'k>(
+    /// Ends each placeholder: stores the item, or gives the placeholder back if there is none or the server refuses it.
+    async fn end_placeholders<'k>(
         &self,
         to: &mut Connection,
         keys: &[&'k [u8]],
-        claims: &[u64],
+        placeholders: &[u64],
         items: Vec<Option<CopiedItem>>,
         popular: &BTreeSet<&[u8]>,
     ) -> io::Result<Ended<'k>> {
         let (counters, now, mut items) = (&self.moving.counters, unix(), items.into_iter());
         let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
         let mut steps = Vec::with_capacity(keys.len());
-        for (key, claim) in keys.iter().zip(claims) {
+        for (key, placeholder) in keys.iter().zip(placeholders) {
             let item = items.next().flatten();
             let item = item.filter(|item| !(self.has_copies && is_ending(item)));
             let reads = POPULAR_READS * usize::from(item.is_some() && popular.contains(key));
-            steps.push((*key, Step::End(*claim, item)));
+            steps.push((*key, Step::End(*placeholder, item)));
             steps.extend((0..reads).map(|_| (*key, Step::Read)));
         }
         let mut sizes = Vec::with_capacity(steps.len());
@@ -275,14 +283,16 @@ impl Batches<'_> {
         let (mut stored, mut bytes, mut refused, mut lacking) = (0, 0, Vec::new(), Vec::new());
         let mut kept = Vec::new();
         for (((key, step), reply), size) in steps.iter().zip(&replies).zip(sizes) {
-            if let (Step::End(claim, None), Some(Kind::Exists)) = (step, reply.as_ref().map(Reply::kind)) {
-                kept.push((*key, *claim));
+            if let (Step::End(placeholder, None), Some(Kind::Exists)) =
+                (step, reply.as_ref().map(Reply::kind))
+            {
+                kept.push((*key, *placeholder));
             }
             match (step, reply.as_ref().map(Reply::kind)) {
                 (Step::Read, _) => {}
                 (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
-                (Step::End(claim, _), Some(Kind::ServerError)) => refused.push((*key, *claim)),
-                // The claim has expired or was evicted, or a client has deleted the key.
+                (Step::End(placeholder, _), Some(Kind::ServerError)) => refused.push((*key, *placeholder)),
+                // The placeholder has expired or was evicted, or a client has deleted the key.
                 (Step::End(_, Some(_)), Some(Kind::NotFound)) => lacking.push(*key),
                 (Step::End(..), _) => drop(counters.refused.fetch_add(1, Relaxed)),
             }
@@ -291,14 +301,21 @@ impl Batches<'_> {
         counters.copied_bytes.fetch_add(bytes, Relaxed);
         counters.failed.fetch_add(refused.len() as u64, Relaxed);
         return_tokens(to, steps.iter().map(|(key, _)| *key), &replies).await?;
-        let give_back = |(key, claim): &(&[u8], u64), wire: &mut BytesMut| give_back(wire, key, *claim);
+        let give_back =
+            |(key, placeholder): &(&[u8], u64), wire: &mut BytesMut| give_back(wire, key, *placeholder);
         let given_back = ask_each(to, &refused, give_back).await?;
         if (given_back.iter().flatten()).any(|reply| reply.kind() == Kind::ServerError) {
-            self.moving.expect_claims();
+            self.moving.expect_placeholders();
         }
         let given_back = refused.iter().zip(given_back.iter().flatten());
-        kept.extend(given_back.filter_map(|(claim, reply)| (reply.kind() == Kind::Exists).then_some(*claim)));
-        ask_each(to, &kept, |(key, claim), wire| expire_claim(wire, key, *claim)).await?;
+        kept.extend(
+            given_back
+                .filter_map(|(placeholder, reply)| (reply.kind() == Kind::Exists).then_some(*placeholder)),
+        );
+        ask_each(to, &kept, |(key, placeholder), wire| {
+            expire_placeholder(wire, key, *placeholder)
+        })
+        .await?;
         let refused = refused.into_iter().map(|(key, _)| key).collect();
         Ok(Ended {
             stored,
@@ -309,7 +326,7 @@ impl Batches<'_> {
     }
 }
 
-/// What has become of the claims of one attempt.
+/// What has become of the placeholders of one attempt.
 struct Ended<'k> {
     stored: u64,
     /// The keys whose items the new server has answered with an error, usually for lack of memory.
@@ -335,7 +352,7 @@ async fn timed<T>(slowest: &mut Duration, exchange: impl Future<Output = T>) -> 
 
 /// A request to the new server of a claimed key.
 enum Step {
-    /// Ends the claim with this cas unique.
+    /// Ends the placeholder with this cas unique.
     End(u64, Option<CopiedItem>),
     /// Reads an item that clients have read, so that a full server evicts the others first. It must follow the store at
     /// once. memcached soon moves a new item to its cold queue, and an item that is read there cannot be freed for up to
@@ -345,28 +362,28 @@ enum Step {
 
 impl Step {
     fn write(&self, wire: &mut BytesMut, key: &[u8], now: UnixSeconds) -> Option<ReplyFormat> {
-        let Self::End(claim, item) = self else {
+        let Self::End(placeholder, item) = self else {
             return peek(wire, key, b"c");
         };
         let value =
             (item.as_ref()).and_then(|item| Some((item.flags, item.exptime(now)?, item.data.clone())));
-        match value.and_then(|value| write_store_under(wire, key, *claim, &value)) {
+        match value.and_then(|value| write_store_under(wire, key, *placeholder, &value)) {
             Some(_) => Some(ReplyFormat::MetaSet),
-            None => give_back(wire, key, *claim),
+            None => give_back(wire, key, *placeholder),
         }
     }
 }
 
-fn give_back(wire: &mut BytesMut, key: &[u8], claim: u64) -> Option<ReplyFormat> {
-    Some(write(wire, &request_for(key).give_back(claim)?))
+fn give_back(wire: &mut BytesMut, key: &[u8], placeholder: u64) -> Option<ReplyFormat> {
+    Some(write(wire, &request_for(key).give_back(placeholder)?))
 }
 
-/// Ends a claim at memcached 1.6.10 to 1.6.12, which refuses to [give it back](give_back). Other servers refuse both
-/// requests, because a client has replaced the claim.
-fn expire_claim(wire: &mut BytesMut, key: &[u8], claim: u64) -> Option<ReplyFormat> {
+/// Ends a placeholder at memcached 1.6.10 to 1.6.12, which refuses to [give it back](give_back). Other servers refuse both
+/// requests, because a client has replaced the placeholder.
+fn expire_placeholder(wire: &mut BytesMut, key: &[u8], placeholder: u64) -> Option<ReplyFormat> {
     Some(write(
         wire,
-        &request_for(key).give_back(claim)?.delete_as_store()?,
+        &request_for(key).give_back(placeholder)?.delete_as_store()?,
     ))
 }
 
@@ -405,11 +422,11 @@ async fn keep_lacking(to: &mut NewOwner, items: &mut VecDeque<&Listed>) -> io::R
     Ok(())
 }
 
-/// Returns those of `keys` for which the server has no item, or only a claim.
+/// Returns those of `keys` for which the server has no item, or only a placeholder.
 async fn without_item<'k>(connection: &mut Connection, keys: &[&'k [u8]]) -> io::Result<Vec<&'k [u8]>> {
     let replies = ask_each(connection, keys, |key, wire| peek(wire, key, b"cfstu")).await?;
     return_tokens(connection, keys.iter().copied(), &replies).await?;
-    let is_absent = |reply: &Reply| reply.is_miss() || reply.is_claim();
+    let is_absent = |reply: &Reply| reply.is_miss() || reply.is_placeholder();
     let absent = keys
         .iter()
         .zip(replies)

@@ -1,5 +1,5 @@
 //! Copies the items of one server in the background, to their new owners and to owners that lack them. It talks to the
-//! servers directly, with the same claims as a get that misses (see `route::pool::copy`).
+//! servers directly, with the same placeholders as a get that misses (see `route::pool::copy`).
 //!
 //! ```text
 //! key list ─▶ moves: who needs the key ─▶ lanes, each with its own connections ─▶ batch ─▶ portions
@@ -22,6 +22,6 @@ mod unlisted;
 pub(crate) use estimate::expected_seconds;
 pub(crate) use hits::own_hits;
 pub(super) use moves::Need;
-pub(crate) use new_owner::holds_claims;
+pub(crate) use new_owner::holds_placeholders;
 pub(super) use progress::Copying;
 pub(super) use source::{Allowance, Source, mend};

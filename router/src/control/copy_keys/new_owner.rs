@@ -25,7 +25,7 @@ const DISK_PAUSE: Duration = Duration::from_millis(200);
 const DISK_ITEM_MIN_BYTES: u64 = 512;
 
 /// Whether the server can take copies, which needs meta commands and cas uniques.
-pub(crate) async fn holds_claims(connection: &mut Connection, server: &Server) -> io::Result<bool> {
+pub(crate) async fn holds_placeholders(connection: &mut Connection, server: &Server) -> io::Result<bool> {
     let has_meta = connection
         .version()
         .await?
@@ -44,7 +44,7 @@ pub(crate) async fn holds_claims(connection: &mut Connection, server: &Server) -
 pub(super) struct NewOwner {
     pub connection: Connection,
     pub window: Arc<OwnWindow>,
-    pub holds_claims: bool,
+    pub holds_placeholders: bool,
     disk: Option<Disk>,
     /// The server's eviction statistics, by slab class.
     evictions: HashMap<u64, Evictions>,
@@ -84,9 +84,9 @@ impl NewOwner {
     ) -> io::Result<Self> {
         let epoch = epoch.map(|(scope, epoch)| (scope.as_str(), *epoch));
         let mut connection = ledger.connect(server, epoch).await?;
-        let holds_claims = holds_claims(&mut connection, server).await?;
+        let holds_placeholders = holds_placeholders(&mut connection, server).await?;
         let mut disk = None;
-        if holds_claims && let Some(lost) = lost_despite_room(&connection.stats().await?) {
+        if holds_placeholders && let Some(lost) = lost_despite_room(&connection.stats().await?) {
             let settings = connection.stats_of(b"settings").await?;
             let item_min_bytes = settings.get("ext_item_size").and_then(|bytes| bytes.parse().ok());
             disk = Some(Disk {
@@ -99,7 +99,7 @@ impl NewOwner {
         Ok(Self {
             connection,
             window,
-            holds_claims,
+            holds_placeholders,
             disk,
             evictions: HashMap::new(),
             looked: None,

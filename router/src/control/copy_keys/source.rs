@@ -54,11 +54,11 @@ const CONNECTIONS_MIN: usize = 32;
 const LISTS_MAX: usize = 4;
 /// A pass that has copied at most one in this many items cannot have made a server evict many.
 const OVERRUN_SHARE: u64 = 1000;
-/// How long a repair repeats the keys whose writes are in its way, after it has copied all others. It outlasts the claims
+/// How long a repair repeats the keys whose writes are in its way, after it has copied all others. It outlasts the placeholders
 /// that a frozen server has executed late.
 const CONTESTED_MAX: Duration = CLAIM_TTL.saturating_add(Duration::from_secs(2));
-/// Poll interval while waiting for abandoned claims (placeholder items of unfinished copies) to expire.
-const CLAIMS_TICK: Duration = Duration::from_millis(100);
+/// Poll interval while waiting for abandoned placeholders (placeholder items of unfinished copies) to expire.
+const PLACEHOLDERS_TICK: Duration = Duration::from_millis(100);
 
 /// A server has a window for each role. A copy enters that of its source first, so no two copies wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -196,7 +196,7 @@ impl Source {
                 && self
                     .open_owner(server)
                     .await
-                    .is_ok_and(|owner| !owner.holds_claims)
+                    .is_ok_and(|owner| !owner.holds_placeholders)
             {
                 return true;
             }
@@ -271,7 +271,7 @@ impl Source {
             let mut ends_at = None;
             while !items.is_empty() && ends_at.is_none_or(|at| clock::now() < at) {
                 for batch in std::mem::take(&mut items).chunks(KEYS_BATCH) {
-                    if self.copying.is_stopped() || !to.holds_claims {
+                    if self.copying.is_stopped() || !to.holds_placeholders {
                         break;
                     }
                     let copied = batches.copy(&mut from, &mut to, batch.to_vec()).await;
@@ -315,9 +315,9 @@ impl Source {
         let mut seen = (!is_exact).then(|| Seen::for_items(self.copying.items()));
         let (mut copied, mut lists, mut is_first) = (0, 0, true);
         loop {
-            // An abandoned claim (placeholder item) on the new server makes its key look already copied, so
+            // An abandoned placeholder on the new server makes its key look already copied, so
             // another pass is needed after it expires.
-            let has_claims = !self.moving.claims_are_over();
+            let has_placeholders = !self.moving.placeholders_are_over();
             let mut copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
             (copied, lists) = (copied + copies.copied, lists + 1);
             // Any of the copies may have been evicted, so the next pass offers all keys again.
@@ -328,11 +328,11 @@ impl Source {
             // With too many keys to remember, a second pass offers all of them to their new servers again.
             let has_forgotten = seen.as_ref().is_some_and(Seen::is_overfull);
             let is_whole = is_exact || (copies.new == 0 || has_forgotten) && lists > 1;
-            let has_claims = has_claims || !self.moving.claims_are_over();
-            if is_last || is_whole && !has_claims && copies.overrun.is_none() || lists == LISTS_MAX {
+            let has_placeholders = has_placeholders || !self.moving.placeholders_are_over();
+            if is_last || is_whole && !has_placeholders && copies.overrun.is_none() || lists == LISTS_MAX {
                 return Ok(Copies { copied, ..copies });
             }
-            is_first = has_claims || has_forgotten || copies.overrun.is_some();
+            is_first = has_placeholders || has_forgotten || copies.overrun.is_some();
             if lists == 1 && !is_exact && copies.is_short {
                 tokio::select! {
                     biased;
@@ -340,9 +340,9 @@ impl Source {
                     () = wait_for_read_items() => {}
                 }
             }
-            let until = clock::now() + CLAIM_TTL + CLAIMS_TICK;
-            while !self.moving.claims_are_over() && !self.copying.is_stopped() && clock::now() < until {
-                sleep(CLAIMS_TICK).await;
+            let until = clock::now() + CLAIM_TTL + PLACEHOLDERS_TICK;
+            while !self.moving.placeholders_are_over() && !self.copying.is_stopped() && clock::now() < until {
+                sleep(PLACEHOLDERS_TICK).await;
             }
         }
     }
@@ -480,7 +480,7 @@ impl Source {
                     },
                 };
                 let copied = match owner {
-                    Some(owner) if !owner.holds_claims => {
+                    Some(owner) if !owner.holds_placeholders => {
                         all.are_refused = true;
                         continue;
                     }

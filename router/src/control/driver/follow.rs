@@ -676,14 +676,14 @@ impl Driver {
 
     /// Checks whether all requests that began under earlier configurations have ended, and records it if so.
     pub(super) async fn confirm(&mut self) {
-        let has_claims = |(pool, moving): (&String, &Arc<crate::route::pool::transition::Moving>)| {
+        let has_placeholders = |(pool, moving): (&String, &Arc<crate::route::pool::transition::Moving>)| {
             let is_pull = self
                 .seen
                 .followed
                 .get(pool)
                 .is_some_and(|record| record.phase == Phase::Pull);
             let is_copying = |job: &Job| job.copies_in() == Some(pool);
-            !is_pull && (!moving.claims_are_over() || self.jobs.running().any(is_copying))
+            !is_pull && (!moving.placeholders_are_over() || self.jobs.running().any(is_copying))
         };
         let holds_up_switch =
             self.serving.pausing().is_some() && self.jobs.running().any(|job| job.copies_in().is_some());
@@ -692,13 +692,13 @@ impl Driver {
             || self.is_stale
             || uses_left_machine
             || holds_up_switch
-            || self.builder.all_moving().any(has_claims)
+            || self.builder.all_moving().any(has_placeholders)
         {
             return;
         }
-        // A request that ends may leave a claim (placeholder item) on a server, so check for claims again
+        // A request that ends may leave a placeholder on a server, so check for placeholders again
         // afterwards.
-        if !self.workers.old_requests_ended().await || self.builder.all_moving().any(has_claims) {
+        if !self.workers.old_requests_ended().await || self.builder.all_moving().any(has_placeholders) {
             return;
         }
         self.is_confirming = false;

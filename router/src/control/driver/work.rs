@@ -381,7 +381,7 @@ impl Driver {
         let is_first_here = epoch.is_some() && !self.jobs.has_tried_copy(job);
         let has_failed = epoch.is_none() && self.has_failed(job);
         if has_failed || is_first_here && self.shared.change.progress.borrow().lasted() > TAKEN_OVER_AFTER {
-            moving.expect_claims();
+            moving.expect_placeholders();
         }
         let need = |server: Arc<Server>| {
             let address = server.address.to_string();

@@ -67,7 +67,7 @@ pub(crate) trait Route {
     }
 
     /// Whether this handle's writes already treat the placeholder of a copy as a missing item.
-    fn sees_past_claims(&self) -> bool {
+    fn sees_past_placeholders(&self) -> bool {
         false
     }
 

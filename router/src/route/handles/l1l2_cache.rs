@@ -1,5 +1,5 @@
 //! L1L2CacheRoute puts a small pool in front of a large one. A get that misses in L1 reads L2, and the item
-//! is copied to L1 under a claim. As in mcrouter, writes and deletes go to L1 only. The application must keep
+//! is copied to L1 under a placeholder. As in mcrouter, writes and deletes go to L1 only. The application must keep
 //! L2 up to date, and must write L2 first.
 //!
 //! With `ncacheExptime` and `ncacheUpdatePeriod`, L1 also caches L2's misses, as negative items with a
@@ -17,7 +17,7 @@ use crate::route::config::check::Checker;
 use crate::route::engine::{
     Answer, Blueprint, Built, Effect, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::route::pool::copy::{Claim, Found, fetch, without_claim};
+use crate::route::pool::copy::{Found, Placeholder, fetch, without_placeholder};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef, Value};
 
@@ -113,10 +113,10 @@ impl Settings {
 }
 
 impl L1L2CacheRoute {
-    /// Continues a get after L1 replied with a miss, an error, a claim or a negative item. `l1` is that
+    /// Continues a get after L1 replied with a miss, an error, a placeholder or a negative item. `l1` is that
     /// reply.
     async fn read(self: Rc<Self>, l1: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
-        if l1.is_some_and(|l1| l1.is_hit() && !l1.as_ref().may_be_claim()) {
+        if l1.is_some_and(|l1| l1.is_hit() && !l1.as_ref().may_be_placeholder()) {
             let left = self.until_refresh.get();
             if self.settings.negative_period > 0 {
                 if left <= 1 {
@@ -137,14 +137,14 @@ impl L1L2CacheRoute {
             }
             return l2;
         }
-        let Some(claim) = Claim::of_missing(&self.l1, &request, &cx).await else {
+        let Some(placeholder) = Placeholder::of_missing(&self.l1, &request, &cx).await else {
             return cx.ask(&self.l2, &request).await;
         };
         // A classic reply does not show whether the item is marked stale, so the copy to L1 reads the item from
         // L2 separately.
         let asked = (request.op != Op::Get).then(|| cx.ask(&self.l2, &request));
         let l2 = fetch(&self.l2, &request, &cx).await;
-        if let Some(end) = claim.end(&request, self.settings.to_keep(&l2).as_ref(), &cx) {
+        if let Some(end) = placeholder.end(&request, self.settings.to_keep(&l2).as_ref(), &cx) {
             cx.detach(&self.l1, &Rc::new(end));
         }
         match (asked, l2) {
@@ -164,13 +164,13 @@ impl L1L2CacheRoute {
             return Reply::nothing(&request);
         }
         let l1 = cx.ask(&self.l1, &request).await;
-        let l1 = without_claim(l1, &self.l1, &request, &cx).await;
+        let l1 = without_placeholder(l1, &self.l1, &request, &cx).await;
         if !l1.is_miss() && !l1.failed() {
             return l1;
         }
         cx.ask(&self.copies, &request).await;
         let l1 = cx.ask(&self.l1, &request).await;
-        without_claim(l1, &self.l1, &request, &cx).await
+        without_placeholder(l1, &self.l1, &request, &cx).await
     }
 }
 
@@ -179,7 +179,8 @@ impl Route for L1L2CacheRoute {
         match (cx.request.expect, cx.last) {
             (ReplyFormat::Retrieval, None) => Step::Try(&self.l1),
             (ReplyFormat::Retrieval, Some(l1))
-                if l1.client_flags().is_some_and(|flags| flags & NEGATIVE == 0) && !l1.may_be_claim() =>
+                if l1.client_flags().is_some_and(|flags| flags & NEGATIVE == 0)
+                    && !l1.may_be_placeholder() =>
             {
                 Step::Accept
             }
@@ -242,7 +243,7 @@ impl Route for RefreshRoute {
             let Some(value) = self.settings.to_keep(&l2) else {
                 return known;
             };
-            match Claim::new(cas, ended).end(&request, Some(&value), &cx) {
+            match Placeholder::new(cas, ended).end(&request, Some(&value), &cx) {
                 Some(end) => cx.ask(&self.l1, &Rc::new(end)).await,
                 None => known,
             }
@@ -267,7 +268,7 @@ mod tests {
     /// What L1 replies when the router stores a placeholder for a missing key, and the requests that this
     /// adds to the test's transcript.
     const TAKES: [&str; 2] = ["EN~", "HD c92~"];
-    const CLAIM: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\n";
+    const PLACEHOLDER: &str = "a: mg k f~\na: ms k 0 ME F1213355080 T5 c~~\n";
 
     #[test]
     fn what_l1_lacks_comes_from_l2_and_stays_for_a_while() {
@@ -275,11 +276,11 @@ mod tests {
             |line: &str, l1: &[&str], l2: &[&str]| tree(&route("")).play(line, &[("a", l1), ("b", l2)]);
         assert_eq!(
             play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["VA 1 t9 f7~x~"]),
-            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> VALUE k 7 1~x~END~\na: ms k 1 C92 F7 T60~x~")
+            format!("a: get k~\n{PLACEHOLDER}b: mg k t f v~\n=> VALUE k 7 1~x~END~\na: ms k 1 C92 F7 T60~x~")
         );
         assert_eq!(
             play("get k~", &["END~", TAKES[0], TAKES[1], "HD~"], &["EN~"]),
-            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> END~\na: md k C92~")
+            format!("a: get k~\n{PLACEHOLDER}b: mg k t f v~\n=> END~\na: md k C92~")
         );
         assert_eq!(
             play(
@@ -297,7 +298,7 @@ mod tests {
                 &["VA 1 t9 f7~x~"]
             ),
             format!(
-                "a: mg k c v~\n{CLAIM}b: mg k t f v~\na: ms k 1 C92 F7 T60~x~\na: mg k c v~\n=> VA 1 c5~x~"
+                "a: mg k c v~\n{PLACEHOLDER}b: mg k t f v~\na: ms k 1 C92 F7 T60~x~\na: mg k c v~\n=> VA 1 c5~x~"
             )
         );
         assert_eq!(tree(&route("")).goes("set k 0 0 1~x~"), "a");
@@ -305,18 +306,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_appended_to_a_claim() {
+    fn nothing_is_appended_to_a_placeholder() {
         let play = |l1: &[&str]| tree(&route("")).play("append k 0 0 1~x~", &[("a", l1)]);
         assert_eq!(play(&["EN~"]), "a: mg k c f s~\n=> NOT_STORED~");
         // No item has the largest cas unique, so that append only waits for the writes before it.
-        let claim = "HD c6 f1213355080 s0~";
+        let placeholder = "HD c6 f1213355080 s0~";
         let twice = "a: mg k c f s~\na: ms k 1 MA C18446744073709551615~x~\na: mg k c f s~\n";
         assert_eq!(
-            play(&["HD c5 f0 s1~", "EX~", claim, "EX~", claim]),
+            play(&["HD c5 f0 s1~", "EX~", placeholder, "EX~", placeholder]),
             format!("a: mg k c f s~\na: ms k 1 MA C5~x~\n{twice}=> NOT_STORED~")
         );
         assert_eq!(
-            play(&[claim, "EX~", "HD c7 f0 s1~", "HD~"]),
+            play(&[placeholder, "EX~", "HD c7 f0 s1~", "HD~"]),
             format!("{twice}a: ms k 1 MA C7~x~\n=> STORED~")
         );
         assert_eq!(
@@ -335,7 +336,7 @@ mod tests {
                 "get k~",
                 &[("a", &["END~", TAKES[0], TAKES[1], "HD~"]), ("b", &["EN~"])]
             ),
-            format!("a: get k~\n{CLAIM}b: mg k t f v~\n=> END~\na: ms k 6 C92 F65536 T5~ncache~")
+            format!("a: get k~\n{PLACEHOLDER}b: mg k t f v~\n=> END~\na: ms k 6 C92 F65536 T5~ncache~")
         );
         assert_eq!(tree.play("get k~", &[("a", &[negative])]), "a: get k~\n=> END~");
         assert_eq!(

@@ -152,9 +152,9 @@ mod tests {
         ] {
             assert_eq!(play("", line, a, b), format!("a: {line}\nb: {line}\n=> {answer}"));
         }
-        let claim = "VA 0 t3 f1213355080~~";
+        let placeholder = "VA 0 t3 f1213355080~~";
         assert_eq!(
-            play("", "mg k t f v~", claim, "VA 1 t-1 f7~x~"),
+            play("", "mg k t f v~", placeholder, "VA 1 t-1 f7~x~"),
             "a: mg k t f v~\nb: mg k t f v~\n=> VA 1 t-1 f7~x~",
             "a copy that is under way is no item"
         );

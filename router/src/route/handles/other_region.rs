@@ -39,7 +39,7 @@ impl Route for OtherRegion {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         let request = cx.request;
         // Each region has its own markers and claims.
-        let is_local = request.from == FROM_REGION || is_own_item(request.key) || request.is_claim();
+        let is_local = request.from == FROM_REGION || is_own_item(request.key) || request.is_placeholder();
         match request.op {
             Op::Delete | Op::Set if !is_local => Step::Task,
             _ => Step::Reply(request.nothing()),

@@ -72,8 +72,8 @@ impl RandomPlacementRoute {
         let replies = join_all(cx.ask_all(&self.servers, request)).await;
         let replied = replies.iter().filter(|reply| !reply.failed()).count();
         let lacks = |reply: &Reply| {
-            let is_claim = reply.is_hit() && !has_item(reply.as_ref());
-            reply.failed() || reply.is_miss() || is_claim || matches!(reply.kind(), Kind::NotStored)
+            let is_placeholder = reply.is_hit() && !has_item(reply.as_ref());
+            reply.failed() || reply.is_miss() || is_placeholder || matches!(reply.kind(), Kind::NotStored)
         };
         let mut replies = replies;
         if let Some(holder) = replies.iter().position(|reply| !lacks(reply)) {

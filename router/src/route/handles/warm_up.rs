@@ -19,7 +19,7 @@ use crate::route::config::check::Checker;
 use crate::route::engine::{
     Answer, Blueprint, Built, Effect, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::route::pool::copy::{fetch, without_claim};
+use crate::route::pool::copy::{fetch, without_placeholder};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
@@ -112,7 +112,7 @@ impl WarmUpRoute {
     /// placeholder of a copy in progress.
     async fn read(self: Rc<Self>, tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let cold = tried.last.unwrap_or_else(|| Reply::nothing(&request));
-        let cold = without_claim(cold, &self.cold, &request, &cx).await;
+        let cold = without_placeholder(cold, &self.cold, &request, &cx).await;
         if !cold.is_miss() && !cold.failed() {
             return cold;
         }
@@ -128,7 +128,7 @@ impl WarmUpRoute {
         }
         cx.ask(&self.copies, &request).await;
         let cold = cx.ask(&self.cold, &request).await;
-        without_claim(cold, &self.cold, &request, &cx).await
+        without_placeholder(cold, &self.cold, &request, &cx).await
     }
 }
 
@@ -146,7 +146,7 @@ impl Route for WarmUpRoute {
         match cx.last {
             None if matches!(cx.request.op, Op::Gat | Op::Gats) => Step::Try(&self.writes),
             None => Step::Try(&self.cold),
-            Some(cold) if cold.is_miss() || cold.failed() || cold.may_be_claim() => Step::Task,
+            Some(cold) if cold.is_miss() || cold.failed() || cold.may_be_placeholder() => Step::Task,
             Some(_) => Step::Accept,
         }
     }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_not_returned_as_a_value() {
+    fn a_placeholder_is_not_returned_as_a_value() {
         assert_eq!(
             play(
                 "",

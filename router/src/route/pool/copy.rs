@@ -1,4 +1,4 @@
-//! Copies items from one route to another. The copier first stores a claim (a placeholder item) at the
+//! Copies items from one route to another. The copier first stores a placeholder at the
 //! destination. The copy is then stored only if no client has written the key there since before the original
 //! was read:
 //!
@@ -10,7 +10,7 @@
 //! A write goes to `from` first, and to `to` after the reply. A copy is therefore never older than a
 //! completed write.
 //!
-//! A get that finds a claim returns a miss. [`past_claims`] hides claims from writes that depend on the
+//! A get that finds a placeholder returns a miss. [`past_placeholders`] hides claims from writes that depend on the
 //! existing item.
 
 use std::borrow::Cow;
@@ -33,45 +33,45 @@ const CHANGE_TRIES: usize = 16;
 /// The state of a key at the destination of a copy.
 #[derive(Debug)]
 pub(crate) enum Place {
-    /// The key has no item, and this request has stored a claim (placeholder item) for it. The caller must
-    /// call [`Claim::end`].
-    Ours(Claim),
+    /// The key has no item, and this request has stored a placeholder for it. The caller must
+    /// call [`Placeholder::end`].
+    Ours(Placeholder),
     /// The key has no item, and the server does not support claims (placeholder items), so nothing is copied
     /// to it.
     Unclaimable,
-    /// The request failed. The key's state is unknown, and a claim may be left on the server.
+    /// The request failed. The key's state is unknown, and a placeholder may be left on the server.
     Failed(Reply),
 }
 
 /// Claims a key that was just found missing. Returns `None` if another request stored it first.
-pub(crate) async fn claim_missing(
+pub(crate) async fn placeholder_if_missing(
     at: &Handle,
     request: &OwnedRequest,
     span: Duration,
     cx: &TaskContext,
 ) -> Option<Place> {
-    let Some(missing) = request.claim_missing(span) else {
+    let Some(missing) = request.placeholder_if_missing(span) else {
         return Some(Place::Unclaimable);
     };
-    match Claim::ask(at, missing, cx).await {
-        Ok(claim) => Some(Place::Ours(claim)),
+    match Placeholder::ask(at, missing, cx).await {
+        Ok(placeholder) => Some(Place::Ours(placeholder)),
         Err(reply) if reply.kind() == Kind::NotStored => None,
         Err(reply) if reply.failed() => Some(Place::Failed(reply)),
         Err(_) => Some(Place::Unclaimable),
     }
 }
 
-/// A claim that this request holds: a placeholder item that reserves a missing key until its value is stored.
+/// A placeholder that this request holds: a placeholder item that reserves a missing key until its value is stored.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Claim {
+pub(crate) struct Placeholder {
     cas: u64,
     /// How many of the worker's server connections had closed before the placeholder item was requested. If
     /// the count grows, the server may have restarted.
     ended: u64,
 }
 
-impl Claim {
-    /// Treats the item with cas unique `cas` as this request's claim on the key. `ended` is the worker's
+impl Placeholder {
+    /// Treats the item with cas unique `cas` as this request's placeholder on the key. `ended` is the worker's
     /// count of closed server connections from before the item was requested.
     pub(crate) const fn new(cas: u64, ended: u64) -> Self {
         Self { cas, ended }
@@ -81,14 +81,14 @@ impl Claim {
         self.cas
     }
 
-    /// Sends the request `how`, which stores a claim (placeholder item) for a key. Returns the server's reply
+    /// Sends the request `how`, which stores a placeholder for a key. Returns the server's reply
     /// as the error if none was stored.
     pub(crate) async fn ask(at: &Handle, how: OwnedRequest, cx: &TaskContext) -> Result<Self, Reply> {
         let ended = cx.connections_ended();
         Self::of(cx.ask(at, &Rc::new(how)).await, ended)
     }
 
-    /// Extracts the cas unique from the reply to a request that stores a claim (placeholder item). `ended` is
+    /// Extracts the cas unique from the reply to a request that stores a placeholder. `ended` is
     /// the count of closed server connections from before that request.
     pub(crate) fn of(reply: Reply, ended: u64) -> Result<Self, Reply> {
         match reply.meta_flag(b'c') {
@@ -97,19 +97,21 @@ impl Claim {
         }
     }
 
-    /// Stores a claim (placeholder item) for the key if the key is missing.
+    /// Stores a placeholder for the key if the key is missing.
     pub(crate) async fn of_missing(at: &Handle, request: &OwnedRequest, cx: &TaskContext) -> Option<Self> {
         // Read the key before storing a placeholder for it. A read is cheaper, and the key usually exists.
         let there = cx.ask(at, &Rc::new(request.peek()?)).await;
         if !there.is_miss() {
             return None;
         }
-        Self::ask(at, request.claim_missing(CLAIM_TTL)?, cx).await.ok()
+        Self::ask(at, request.placeholder_if_missing(CLAIM_TTL)?, cx)
+            .await
+            .ok()
     }
 
-    /// Returns the request that ends the claim: it stores `value`, or releases the claim if there is no
-    /// value. A restarted server reuses cas uniques, so the claim's could match another item. The value is
-    /// therefore not stored if a connection has closed since the claim was made.
+    /// Returns the request that ends the placeholder: it stores `value`, or releases the placeholder if there is no
+    /// value. A restarted server reuses cas uniques, so the placeholder's could match another item. The value is
+    /// therefore not stored if a connection has closed since the placeholder was made.
     pub(crate) fn end(
         self,
         request: &OwnedRequest,
@@ -122,7 +124,7 @@ impl Claim {
             .or_else(|| request.give_back(self.cas))
     }
 
-    /// The claim, given that it lies on `server`. Connections to other servers that have closed so far do not
+    /// The placeholder, given that it lies on `server`. Connections to other servers that have closed so far do not
     /// spoil it.
     pub(crate) fn on(self, server: &ServerBacklog, cx: &TaskContext) -> Self {
         match cx.has_reconnected(server, self.ended) {
@@ -131,13 +133,13 @@ impl Claim {
         }
     }
 
-    /// Rewrites an `add` so that it replaces the claim instead of failing on it. Returns `None` for other
+    /// Rewrites an `add` so that it replaces the placeholder instead of failing on it. Returns `None` for other
     /// commands.
     pub(crate) fn add(self, request: &OwnedRequest) -> Option<OwnedRequest> {
         request.add_under(self.cas)
     }
 
-    /// Whether no server connection has closed since the claim was made, so that its cas unique is still
+    /// Whether no server connection has closed since the placeholder was made, so that its cas unique is still
     /// valid.
     pub(crate) fn is_good(self, cx: &TaskContext) -> bool {
         cx.connections_ended() == self.ended
@@ -196,14 +198,14 @@ pub(crate) async fn fetch(
     })
 }
 
-/// Returns `reply`, the reply of `at` to a get, but turns a hit on a claim into a miss.
-pub(crate) async fn without_claim(
+/// Returns `reply`, the reply of `at` to a get, but turns a hit on a placeholder into a miss.
+pub(crate) async fn without_placeholder(
     reply: Reply,
     at: &Handle,
     request: &Rc<OwnedRequest>,
     cx: &TaskContext,
 ) -> Reply {
-    if !reply.as_ref().may_be_claim() {
+    if !reply.as_ref().may_be_placeholder() {
         return reply;
     }
     let Some(peek) = request.peek().filter(|_| request.expect == ReplyFormat::MetaGet) else {
@@ -213,23 +215,23 @@ pub(crate) async fn without_claim(
     if flags == Some(CLAIM_FLAGS.into()) {
         return Reply::nothing(request);
     }
-    // The item is a real empty value, or a value has replaced the claim. Read it again.
+    // The item is a real empty value, or a value has replaced the placeholder. Read it again.
     cx.ask(at, request).await
 }
 
-/// Wraps `target` so that writes treat a claim as a missing key, as reads always do. A claim that blocks a
+/// Wraps `target` so that writes treat a placeholder as a missing key, as reads always do. A placeholder that blocks a
 /// write is deleted, which makes its holder's store fail.
-pub(crate) fn past_claims(target: &Handle) -> Handle {
-    Rc::new(PastClaims {
+pub(crate) fn past_placeholders(target: &Handle) -> Handle {
+    Rc::new(PastPlaceholders {
         target: Rc::clone(target),
         until: None,
     })
 }
 
-/// The same while the claims of an earlier process may last. `until` is a time of the worker's clock.
-pub(crate) fn past_claims_until(target: Handle, until: Micros) -> Handle {
+/// The same while the placeholders of an earlier process may last. `until` is a time of the worker's clock.
+pub(crate) fn past_placeholders_until(target: Handle, until: Micros) -> Handle {
     let until = Some(until);
-    Rc::new(PastClaims { target, until })
+    Rc::new(PastPlaceholders { target, until })
 }
 
 /// The reply to a `replace`, `append` or `prepend` whose item a read has missed, or `None` if the item is there now.
@@ -251,19 +253,19 @@ pub(crate) async fn refuse_missing(
     Some(Reply::plain(Kind::NotStored, request))
 }
 
-struct PastClaims {
+struct PastPlaceholders {
     target: Handle,
     until: Option<Micros>,
 }
 
-impl PastClaims {
-    /// Deletes another request's claim on the key. Returns whether there was a claim.
+impl PastPlaceholders {
+    /// Deletes another request's placeholder on the key. Returns whether there was a placeholder.
     async fn end(&self, request: &OwnedRequest, cx: &TaskContext) -> bool {
         let Some(read) = request.read_metadata() else {
             return false;
         };
         let found = cx.ask(&self.target, &Rc::new(read)).await;
-        if !found.is_claim() {
+        if !found.is_placeholder() {
             return false;
         }
         if let Some(end) = found.meta_flag(b'c').and_then(|cas| request.give_back(cas)) {
@@ -272,26 +274,27 @@ impl PastClaims {
         true
     }
 
-    /// Runs a `replace`, `append` or `prepend` only on an item that it has seen. A claim can appear at any moment, and
+    /// Runs a `replace`, `append` or `prepend` only on an item that it has seen. A placeholder can appear at any moment, and
     /// would become a value if something were appended to it.
     async fn change(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        let (mut refused_cas, mut seen_claim) = (None, None);
+        let (mut refused_cas, mut seen_placeholder) = (None, None);
         for (number, read) in (1..=CHANGE_TRIES).zip(std::iter::from_fn(|| request.read_metadata())) {
             let gutter_requests = cx.worker().gutter_requests.get();
             let found = cx.ask(&self.target, &Rc::new(read)).await;
             // A replicated write claims the key on a replica while the item exists. Only a write waits for its end.
-            // The last try is exempt, because an unguarded change would turn the claim into a value.
-            let claim = found
+            // The last try is exempt, because an unguarded change would turn the placeholder into a value.
+            let placeholder = found
                 .meta_flag(b'c')
-                .filter(|_| found.is_claim() && number < CHANGE_TRIES);
-            let is_new_claim = claim.is_some() && std::mem::replace(&mut seen_claim, claim) != claim;
-            if is_new_claim || found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {
+                .filter(|_| found.is_placeholder() && number < CHANGE_TRIES);
+            let is_new_placeholder =
+                placeholder.is_some() && std::mem::replace(&mut seen_placeholder, placeholder) != placeholder;
+            if is_new_placeholder || found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {
                 match refuse_missing(&self.target, request, cx).await {
                     Some(refusal) => return refusal,
                     None => continue,
                 }
             }
-            if found.is_miss() || found.is_claim() {
+            if found.is_miss() || found.is_placeholder() {
                 return Reply::plain(Kind::NotStored, request);
             }
             // The same cas unique after a refusal means that reads and writes go to different servers.
@@ -312,19 +315,19 @@ impl PastClaims {
     }
 }
 
-impl Route for PastClaims {
+impl Route for PastPlaceholders {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
             Op::Get | Op::Gets | Op::Set | Op::Cas => Step::Forward(&self.target),
             _ if cx.last.is_none() && self.until.is_some_and(|until| until <= cx.worker.now.get()) => {
                 Step::Forward(&self.target)
             }
-            // A read beside the delete could find the claims of that very delete.
-            Op::Delete if self.until.is_some() || self.target.sees_past_claims() => {
+            // A read beside the delete could find the placeholders of that very delete.
+            Op::Delete if self.until.is_some() || self.target.sees_past_placeholders() => {
                 Step::Forward(&self.target)
             }
-            // `add`, `incr` and `decr` fail without side effects if the key holds a claim (placeholder item).
-            // So send them first, and look for a claim only if they fail.
+            // `add`, `incr` and `decr` fail without side effects if the key holds a placeholder.
+            // So send them first, and look for a placeholder only if they fail.
             Op::Add | Op::Incr | Op::Decr => match cx.last {
                 None => Step::Try(&self.target),
                 Some(reply) if matches!(reply.kind(), Kind::NotStored | Kind::ClientError) => Step::Task,
@@ -350,12 +353,12 @@ impl Route for PastClaims {
                     .read_metadata()
                     .map(|read| cx.ask(&self.target, &Rc::new(read)));
                 let deleted = cx.ask(&self.target, &request);
-                let was_claim = match read {
-                    Some(read) => read.await.is_claim(),
+                let was_placeholder = match read {
+                    Some(read) => read.await.is_placeholder(),
                     None => false,
                 };
                 let deleted = deleted.await;
-                return match was_claim && deleted.kind() == Kind::Deleted {
+                return match was_placeholder && deleted.kind() == Kind::Deleted {
                     true => Reply::nothing(&request),
                     false => deleted,
                 };
@@ -394,12 +397,12 @@ impl Route for CopyRoute {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
-            let Some(claim) = Claim::of_missing(&self.to, &request, &cx).await else {
+            let Some(placeholder) = Placeholder::of_missing(&self.to, &request, &cx).await else {
                 return Reply::nothing(&request);
             };
             let found = fetch(&self.from, &request, &cx).await.ok();
             let value = found.and_then(|found| found.value(self.exptime));
-            match claim.end(&request, value.as_ref(), &cx) {
+            match placeholder.end(&request, value.as_ref(), &cx) {
                 Some(end) => cx.ask(&self.to, &Rc::new(end)).await,
                 None => Reply::nothing(&request),
             }

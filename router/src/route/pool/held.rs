@@ -1,4 +1,4 @@
-//! What a server holds under a key, and what a command gets there. A claim counts as a missing item.
+//! What a server holds under a key, and what a command gets there. A placeholder counts as a missing item.
 
 use std::rc::Rc;
 
@@ -15,8 +15,8 @@ const SURELY_FITS: usize = 1_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Held {
     Nothing,
-    /// A claim with this cas unique. A write or a copy is under way.
-    Claim(u64),
+    /// A placeholder with this cas unique. A write or a copy is under way.
+    Placeholder(u64),
     /// An item with this cas unique, which is 0 if the server has none.
     Item(u64),
     /// The server has no meta commands.
@@ -28,7 +28,7 @@ impl Held {
     pub(crate) fn of(reply: &Reply) -> Result<Self, Reply> {
         let cas = reply.meta_flag(b'c').unwrap_or(0);
         match reply.kind() {
-            Kind::Hit if reply.is_claim() => Ok(Self::Claim(cas)),
+            Kind::Hit if reply.is_placeholder() => Ok(Self::Placeholder(cas)),
             Kind::Hit => Ok(Self::Item(cas)),
             Kind::Miss => Ok(Self::Nothing),
             Kind::ServerError => Err(reply.clone()),
@@ -65,7 +65,7 @@ impl Held {
     }
 
     pub(crate) const fn is_absent(self) -> bool {
-        matches!(self, Self::Nothing | Self::Claim(_))
+        matches!(self, Self::Nothing | Self::Placeholder(_))
     }
 
     pub(crate) const fn is_item(self) -> bool {
@@ -77,7 +77,7 @@ impl Held {
         match self {
             Self::Unknown => None,
             _ if request.op == Op::Set => None,
-            Self::Nothing | Self::Claim(_) => (!request.creates_item()).then(|| missing(request)),
+            Self::Nothing | Self::Placeholder(_) => (!request.creates_item()).then(|| missing(request)),
             Self::Item(_) if request.op == Op::Add => {
                 (request.wire.len() < SURELY_FITS).then(|| Reply::plain(Kind::NotStored, request))
             }

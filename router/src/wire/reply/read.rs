@@ -7,7 +7,7 @@ use super::{Kind, Reply, ReplyRef};
 use crate::wire::request::{CLAIM_FLAGS, CopiedItem, OwnedRequest};
 
 /// Whether a meta hit is the empty placeholder that `mg … N` creates, and not a real value.
-fn is_claim(meta: &meta::Response<'_>) -> bool {
+fn is_placeholder(meta: &meta::Response<'_>) -> bool {
     let has = |letter| meta.flag(letter).is_some();
     meta.data.is_none_or(<[u8]>::is_empty) && (has(b'W') || has(b'Z')) && !has(b'X')
 }
@@ -33,9 +33,9 @@ impl<'a> ReplyRef<'a> {
         matches!(self, Self::Encoded { kind: Kind::Hit, bytes, .. } if is_empty(bytes))
     }
 
-    /// Whether a hit may be a claim, the empty placeholder item of a key that is being filled. The result is
+    /// Whether a hit may be a placeholder, the empty placeholder item of a key that is being filled. The result is
     /// exact for a classic reply. An `mg` reply may lack the client flags, so any empty value counts.
-    pub(crate) fn may_be_claim(self) -> bool {
+    pub(crate) fn may_be_placeholder(self) -> bool {
         // Fast path: most hits have a non-empty value, so their flags need no parsing.
         let Some(Self::Encoded { bytes, .. }) = self.is_empty_value().then_some(self) else {
             return false;
@@ -79,7 +79,7 @@ impl Reply {
                 data: bytes.slice_ref(data),
                 is_stale: false,
             }),
-            Response::Meta(meta) if is_claim(&meta) => None,
+            Response::Meta(meta) if is_placeholder(&meta) => None,
             Response::Meta(meta) => {
                 let number = |letter| {
                     let text = std::str::from_utf8(meta.flag(letter)?).ok()?;
@@ -100,9 +100,9 @@ impl Reply {
         item.filter(|item| item.flags != CLAIM_FLAGS || !item.data.is_empty())
     }
 
-    /// Whether a reply to [`OwnedRequest::read_metadata`] or [`OwnedRequest::read_item`] shows a claim, the
+    /// Whether a reply to [`OwnedRequest::read_metadata`] or [`OwnedRequest::read_item`] shows a placeholder, the
     /// placeholder item of a key that is being filled.
-    pub(crate) fn is_claim(&self) -> bool {
+    pub(crate) fn is_placeholder(&self) -> bool {
         let is_empty = |reply: &meta::Response<'_>| match reply.data {
             Some(data) => data.is_empty(),
             None => reply.flag(b's') == Some(b"0"),

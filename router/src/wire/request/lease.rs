@@ -1,6 +1,6 @@
 //! The requests with which a router takes the lease to write a key, in a pool with copies, and waits in line for it.
 //!
-//! The lease is an empty item with the flags of a claim, so that no router copies it or shows it to a client.
+//! The lease is an empty item with the flags of a placeholder, so that no router copies it or shows it to a client.
 
 use std::time::Duration;
 

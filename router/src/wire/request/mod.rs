@@ -3,11 +3,11 @@
 //! Requests always reach the server in canonical form. If the client's bytes were passed on unchecked, a
 //! server that parses them differently could disagree with the router about where the next request starts.
 
-mod claim;
 mod classic;
 mod item;
 mod lease;
 mod owned;
+mod placeholder;
 mod rewrite;
 mod view;
 
@@ -19,10 +19,10 @@ use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Exptime, Get, Key, Request, Store, StoreVerb, Touch};
 use servers::server::{FailureReply, Server};
 
-pub(crate) use claim::{CLAIM_FLAGS, Condition, write_claim, write_store_under};
 pub(crate) use item::{CopiedItem, Value, write_meta_get};
 pub(crate) use lease::{LEASE_TTL, write_ask_for_lease};
 pub(crate) use owned::OwnedRequest;
+pub(crate) use placeholder::{CLAIM_FLAGS, Condition, write_placeholder, write_store_under};
 pub(crate) use view::RequestRef;
 
 /// The client address hash (`from`) that marks a request as made by the router itself.

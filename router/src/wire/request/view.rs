@@ -146,14 +146,14 @@ impl<'a> RequestRef<'a> {
         matches!(self.body, Body::Owned(request) if request.wire.starts_with(b"me "))
     }
 
-    /// Whether this request stores a [claim](super::claim), the placeholder item for a key that is being
+    /// Whether this request stores a [placeholder](super::placeholder) for a key that is being
     /// filled.
-    pub(crate) fn is_claim(&self) -> bool {
-        let is_claim = |single: KeyRequest<'_>| match single {
+    pub(crate) fn is_placeholder(&self) -> bool {
+        let is_placeholder = |single: KeyRequest<'_>| match single {
             KeyRequest::MetaSet(set) => set.client_flags == CLAIM_FLAGS && set.data.is_empty(),
             _ => false,
         };
-        self.read(is_claim).unwrap_or(false)
+        self.read(is_placeholder).unwrap_or(false)
     }
 
     /// Passes the parsed request to `read`. Returns `None` if it is not a single-key request.

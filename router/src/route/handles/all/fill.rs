@@ -1,4 +1,4 @@
-//! Copies items to a route that writes to several servers. A claim exists on one server only, so each server
+//! Copies items to a route that writes to several servers. A placeholder exists on one server only, so each server
 //! is claimed and filled separately. Servers that already have the item keep it.
 
 use std::borrow::Cow;
@@ -9,7 +9,7 @@ use protocol::Exptime;
 use super::pick::worst;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::route::pool::copy::{CopyRoute, past_claims};
+use crate::route::pool::copy::{CopyRoute, past_placeholders};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
@@ -68,10 +68,10 @@ impl Route for FillRoute {
     }
 }
 
-/// Wraps `target` so that client writes treat a claim as a missing key, even if they go to several servers.
+/// Wraps `target` so that client writes treat a placeholder as a missing key, even if they go to several servers.
 pub(crate) fn writes(target: &Handle) -> Handle {
     Rc::new(WritesRoute {
-        past_claims: past_claims(target),
+        past_placeholders: past_placeholders(target),
         target: Rc::clone(target),
     })
 }
@@ -79,17 +79,17 @@ pub(crate) fn writes(target: &Handle) -> Handle {
 struct WritesRoute {
     target: Handle,
     /// The route to use when a write goes to only one server.
-    past_claims: Handle,
+    past_placeholders: Handle,
 }
 
-/// Deletes the key's claim (the placeholder item of a copy in progress) at one destination, if there is one.
+/// Deletes the key's placeholder (the placeholder item of a copy in progress) at one destination, if there is one.
 /// The copy then fails to store its value.
-async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
+async fn end_placeholder(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
     let Some(look) = request.read_metadata() else {
         return;
     };
     let found = cx.ask(&at, &Rc::new(look)).await;
-    let lease = found.meta_flag(b'c').filter(|_| found.is_claim());
+    let lease = found.meta_flag(b'c').filter(|_| found.is_placeholder());
     if let Some(end) = lease.and_then(|lease| request.give_back(lease)) {
         cx.ask(&at, &Rc::new(end)).await;
     }
@@ -98,10 +98,10 @@ async fn end_claim(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext) {
 impl Route for WritesRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
         match cx.request.op {
-            // A claim (the placeholder item of a copy in progress) does not affect `set`, `cas` or `delete`.
+            // A placeholder (the placeholder item of a copy in progress) does not affect `set`, `cas` or `delete`.
             // They ignore the existing item or match its cas unique.
             Op::Set | Op::Cas | Op::Delete => Step::Forward(&self.target),
-            _ if self.target.written_to(cx.request).is_none() => Step::Forward(&self.past_claims),
+            _ if self.target.written_to(cx.request).is_none() => Step::Forward(&self.past_placeholders),
             _ => Step::Task,
         }
     }
@@ -109,7 +109,7 @@ impl Route for WritesRoute {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let ended = places(&self.target, &request).into_iter();
-            let ended = ended.map(|place| Box::pin(end_claim(place, Rc::clone(&request), cx.clone())));
+            let ended = ended.map(|place| Box::pin(end_placeholder(place, Rc::clone(&request), cx.clone())));
             join_all(ended.collect()).await;
             cx.ask(&self.target, &request).await
         })

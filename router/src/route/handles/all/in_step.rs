@@ -7,7 +7,7 @@
 //! | and then | deletes at the servers that join | goes to those, or is copied there | goes to the new list |
 //!
 //! Routers are at most one phase apart, so every write reaches each server that any router reads. Items are copied only
-//! to the servers that join, under a [claim](crate::route::pool::copy). A write ends that claim after it has changed
+//! to the servers that join, under a [placeholder](crate::route::pool::copy). A write ends that claim after it has changed
 //! the old servers, so no copy is older than the last write.
 
 use std::borrow::Cow;
@@ -26,7 +26,7 @@ use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Blueprint, Builder, Effect, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried,
 };
-use crate::route::pool::copy::{Place, claim_missing, fetch, past_claims};
+use crate::route::pool::copy::{Place, fetch, past_placeholders, placeholder_if_missing};
 use crate::route::pool::held::is_done;
 use crate::route::pool::transition::Moving;
 use crate::wire::reply::{Kind, Reply};
@@ -67,7 +67,7 @@ fn blueprint(
 ) -> Blueprint {
     let (old, moving) = (new.with_servers(&moving.servers), Arc::clone(moving));
     let (joining, leaving) = (only_in(new, &old), only_in(&old, new));
-    // A claim can stand at a joining server until the change is over.
+    // A placeholder can stand at a joining server until the change is over.
     let guarded =
         new.servers
             .iter()
@@ -75,7 +75,7 @@ fn blueprint(
             .map(|(server, route)| match old.has(&server.address) {
                 true => route,
                 false => Blueprint::new(Effect::to(&route), move |builder| {
-                    past_claims(&builder.once(&route))
+                    past_placeholders(&builder.once(&route))
                 }),
             });
     let read = in_sync(match phase {
@@ -157,9 +157,9 @@ impl InStepRoute {
 
     /// Gives a joining server the item that the old servers have now, unless another request does.
     async fn copy(&self, to: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) {
-        let claim = match claim_missing(to, request, CLAIM_TTL, cx).await {
-            Some(Place::Ours(claim)) => claim,
-            Some(Place::Failed(_)) => return self.moving.expect_claims(),
+        let placeholder = match placeholder_if_missing(to, request, CLAIM_TTL, cx).await {
+            Some(Place::Ours(placeholder)) => placeholder,
+            Some(Place::Failed(_)) => return self.moving.expect_placeholders(),
             Some(Place::Unclaimable) | None => return,
         };
         let mut value = None;
@@ -169,10 +169,10 @@ impl InStepRoute {
                 break;
             }
         }
-        if let Some(end) = claim.end(request, value.as_ref(), cx)
+        if let Some(end) = placeholder.end(request, value.as_ref(), cx)
             && cx.ask(to, &Rc::new(end)).await.failed()
         {
-            self.moving.lose_claim();
+            self.moving.lose_placeholder();
         }
     }
 

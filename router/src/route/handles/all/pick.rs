@@ -24,10 +24,12 @@ pub(crate) fn badness(reply: &Reply) -> (u8, bool) {
     (reply.severity(), reply.failed() && !reply.is_pending())
 }
 
-/// Whether a reply is a hit on a real item, and not on a claim left by a copy in progress.
+/// Whether a reply is a hit on a real item, and not on a placeholder left by a copy in progress.
 pub(crate) fn has_item(reply: ReplyRef<'_>) -> bool {
-    let is_claim = || reply.may_be_claim() && (reply.client_flags().is_some() || reply.to_reply().is_claim());
-    reply.is_hit() && !is_claim()
+    let is_placeholder = || {
+        reply.may_be_placeholder() && (reply.client_flags().is_some() || reply.to_reply().is_placeholder())
+    };
+    reply.is_hit() && !is_placeholder()
 }
 
 /// Returns the worst reply, or the first of them in a tie.
@@ -52,8 +54,8 @@ pub(crate) fn worst_failure_or_first(replies: Vec<Reply>) -> Option<Reply> {
 /// Returns the first good reply. The remaining requests complete in the background.
 pub(super) async fn fastest(asked: Vec<Subrequest>, request: Rc<OwnedRequest>) -> Reply {
     let good = |reply: &Reply| {
-        let is_claim = reply.is_hit() && !has_item(reply.as_ref());
-        !reply.failed() && !reply.is_miss() && !is_claim
+        let is_placeholder = reply.is_hit() && !has_item(reply.as_ref());
+        !reply.failed() && !reply.is_miss() && !is_placeholder
     };
     match first(asked, good).await {
         Ok(reply) => reply,

@@ -1,7 +1,7 @@
 //! Drops a `set` or `add` whose value may have been read from the database before the key was deleted.
 //!
 //! The state is a [marker](crate::database::marker) on the key's servers, so connections and routers do not
-//! matter. It is an item beside the key, because it must outlast the values and the claims under the key itself.
+//! matter. It is an item beside the key, because it must outlast the values and the placeholders under the key itself.
 //!
 //! | request | steps |
 //! |---|---|
@@ -493,7 +493,7 @@ impl Route for LateStoresRoute {
                 Step::Forward(&self.target)
             }
             op if op.is_get() => self.step_get(cx),
-            Op::Set | Op::Add if !request.is_claim() => Step::Task,
+            Op::Set | Op::Add if !request.is_placeholder() => Step::Task,
             Op::Delete => Step::Task,
             _ => Step::Forward(&self.target),
         }

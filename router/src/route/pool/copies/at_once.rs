@@ -112,7 +112,7 @@ impl MarkerStores {
                 .zip(&stores)
                 .map(|(member, store)| member.ask(store, cx)),
         );
-        // If the leader refuses, this read shows whether it holds a marker or only a claim. A claim counts as
+        // If the leader refuses, this read shows whether it holds a marker or only a placeholder. A placeholder counts as
         // a missing marker, so a lease must then decide.
         let held = Held::at(&leader.handle, request, cx);
         let replies = join_all(asked).await;

@@ -27,9 +27,9 @@ mod member;
 mod rivals;
 mod uniques;
 
-mod claims;
 mod line;
 mod owners;
+mod placeholders;
 
 mod lease;
 
@@ -236,7 +236,7 @@ impl Route for CopiesRoute {
         host::without(host::Rule::WritesWaitAtTheRoot)
     }
 
-    fn sees_past_claims(&self) -> bool {
+    fn sees_past_placeholders(&self) -> bool {
         true
     }
 

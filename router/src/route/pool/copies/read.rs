@@ -170,7 +170,7 @@ impl Start {
     }
 }
 
-/// Whether this is an `mg` for any owner whose reply would not tell a claim from an empty item.
+/// Whether this is an `mg` for any owner whose reply would not tell a placeholder from an empty item.
 pub(super) fn lacks_flags(request: &RequestRef<'_>) -> bool {
     request.expect == ReplyFormat::MetaGet && !request.asks_for_flags() && Start::of(request) != Start::Leader
 }

@@ -11,15 +11,15 @@ use std::rc::Rc;
 use cluster::transition::CLAIM_TTL;
 use servers::server::FailureReply;
 
-use super::claims::Claimed;
 use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, ask_all};
 use super::owners::Owners;
+use super::placeholders::Placed;
 use super::rivals::Demand;
 use super::survey::{Batch, Survey};
 use crate::route::engine::TaskContext;
-use crate::route::pool::copy::Claim;
+use crate::route::pool::copy::Placeholder;
 use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest};
@@ -55,7 +55,7 @@ pub(super) async fn reserve<'m>(
     {
         return None;
     }
-    let placeholder = as_cas(request.claim_missing(CLAIM_TTL)?);
+    let placeholder = as_cas(request.placeholder_if_missing(CLAIM_TTL)?);
     let changes = || {
         replicas
             .iter()
@@ -70,7 +70,7 @@ pub(super) async fn reserve<'m>(
     let busy = lease.answered(asked, missed).await;
     let mut placed = Vec::with_capacity(replicas.len());
     for (&member, reply) in replicas.iter().zip(replies) {
-        match Claim::of(reply.await, ended) {
+        match Placeholder::of(reply.await, ended) {
             Ok(placeholder) => placed.push((member, placeholder)),
             Err(failed @ Reply::Failed { .. }) => missed.add(member, failed),
             Err(Reply::Encoded { .. }) => {}
@@ -89,9 +89,9 @@ pub(super) async fn reserve<'m>(
         }
         return None;
     }
-    let claimed = placed.into_iter().map(|(member, placeholder)| Claimed {
+    let claimed = placed.into_iter().map(|(member, placeholder)| Placed {
         member,
-        claim: Some(placeholder),
+        placeholder: Some(placeholder),
         had_item: false,
     });
     let survey = Survey {
@@ -99,7 +99,7 @@ pub(super) async fn reserve<'m>(
         leader: replicas[0],
         held: Held::Nothing,
         value: None,
-        claimed: Some(claimed.collect()),
+        placed: Some(claimed.collect()),
         began,
         team,
     };

@@ -1,7 +1,7 @@
 //! Copies an item to an owner that lacks it, so that the key survives the loss of another server.
 //!
 //! A copy claims the missing key, makes sure that no write has the key's [lease](super::lease), and only then reads
-//! another owner. A write that takes the lease later destroys the claim.
+//! another owner. A write that takes the lease later destroys the placeholder.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use super::member::{Member, ask_all, copyable};
 use super::owners::Owners;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::route::pool::copy::{Place, claim_missing};
+use crate::route::pool::copy::{Place, placeholder_if_missing};
 use crate::route::pool::held::Held;
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
@@ -37,7 +37,8 @@ async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: 
     };
     let read = Rc::new(read);
     for _ in 0..TRIES {
-        let Some(Place::Ours(claim)) = claim_missing(&to.handle, request, CLAIM_TTL, cx).await else {
+        let Some(Place::Ours(placeholder)) = placeholder_if_missing(&to.handle, request, CLAIM_TTL, cx).await
+        else {
             return;
         };
         let leases = holders
@@ -50,12 +51,12 @@ async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: 
             .zip(leases)
             .filter(|(_, lease)| lease.is_some() && !is_busy)
         {
-            // A write that has missed the source before the claim has announced it by now.
+            // A write that has missed the source before the placeholder has announced it by now.
             if value.is_none() && !source.is(to) && source.may_read(&request.key) {
                 value = copyable(&source.ask(&read, cx).await);
             }
         }
-        if let Some(end) = claim.on(&to.account, cx).end(request, value.as_ref(), cx) {
+        if let Some(end) = placeholder.on(&to.account, cx).end(request, value.as_ref(), cx) {
             to.ask(&Rc::new(end), cx).await;
         }
         if !is_busy {

@@ -7,12 +7,12 @@ use invalidation::MARKER_SUFFIX;
 use invalidation::internal::{is_catching_up, may_need_refill};
 use servers::clock::Micros;
 
-use super::claims::{self, Claimed};
 use super::effect::needs_value;
 use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, copyable};
 use super::owners::{Owners, Team};
+use super::placeholders::{self, Placed};
 use super::rivals::Demand;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
@@ -22,8 +22,8 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Reply;
 use crate::wire::request::{LEASE_TTL, Op, OwnedRequest, RequestRef, Value};
 
-/// How long a command lets a set go first whose claim it has found. That set may wait for the lease of a router which has
-/// stopped. A claim that stays longer is itself that of such a router.
+/// How long a command lets a set go first whose placeholder it has found. That set may wait for the lease of a router which has
+/// stopped. A placeholder that stays longer is itself that of such a router.
 const YIELD_MAX: Duration = LEASE_TTL.saturating_add(Duration::from_millis(500));
 /// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
 /// refuses them without a lease.
@@ -47,7 +47,7 @@ pub(super) struct Survey<'m> {
     /// The leader's value, if a command needs it.
     pub value: Option<Value>,
     /// The replicas that got a placeholder together with the request for the lease.
-    pub claimed: Option<Vec<Claimed<'m>>>,
+    pub placed: Option<Vec<Placed<'m>>>,
     /// When the router sent the requests that got it the lease.
     pub began: Micros,
 }
@@ -89,7 +89,7 @@ impl<'m> Survey<'m> {
             let asked = lease.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
             let had_lease = asked.is_empty();
             let looked = is_first.then(|| line.look(&everyone, missed));
-            // A claim without the lease saves a round trip. It would disturb a rival, so only a lone set risks it.
+            // A placeholder without the lease saves a round trip. It would disturb a rival, so only a lone set risks it.
             let is_set = std::mem::take(&mut is_first) && request.op == Op::Set && !owners.is_changing();
             let is_well = |member: &&Member| {
                 member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
@@ -105,10 +105,11 @@ impl<'m> Survey<'m> {
             let (survey, busy) = match well.min_by_key(has_stalled) {
                 Some(leader) => {
                     let followers = everyone.iter().filter(|member| !member.is(leader));
-                    let claims = claims::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
+                    let placeholders =
+                        placeholders::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
                     let busy = lease.answered(asked, missed).await;
-                    let claimed = claims.answered(request, missed, cx).await;
-                    (Self::of_set(team, leader, claimed, missed, began), busy)
+                    let placed = placeholders.answered(request, missed, cx).await;
+                    (Self::of_set(team, leader, placed, missed, began), busy)
                 }
                 None => {
                     let survey = Self::read(team, &batch, missed, cx);
@@ -136,7 +137,7 @@ impl<'m> Survey<'m> {
             // After a closed connection, requests can change places. A pending delete shows a write that shared no
             // server with this one. In both cases, only a read after the lease was taken counts.
             let is_outdated =
-                cx.connections_ended() != ended || stamp() != changes && survey.claimed.is_none();
+                cx.connections_ended() != ended || stamp() != changes && survey.placed.is_none();
             unchanged.take_if(|(_, held)| *held != survey.held);
             let (since, _) = *unchanged.get_or_insert((began, survey.held));
             if let Some(busy) = busy {
@@ -170,7 +171,7 @@ impl<'m> Survey<'m> {
     fn of_set(
         team: Team<'m>,
         leader: &'m Member,
-        claimed: Vec<Claimed<'m>>,
+        placed: Vec<Placed<'m>>,
         missed: &Missed<'m>,
         began: Micros,
     ) -> Self {
@@ -181,7 +182,7 @@ impl<'m> Survey<'m> {
             seen: Vec::new(),
             held: Held::Unknown,
             value: None,
-            claimed: Some(claimed),
+            placed: Some(placed),
             began,
         }
     }
@@ -246,18 +247,18 @@ impl<'m> Survey<'m> {
     /// Whether the answer to `request` depends on a copy that another request has claimed. That request may be a set
     /// which waits for the lease, and has not taken effect.
     fn is_open(&self, owners: &Owners, request: &Rc<OwnedRequest>) -> bool {
-        let mut claims = self
+        let mut placeholders = self
             .seen
             .iter()
-            .filter(|(_, held)| matches!(held, Held::Claim(_)));
+            .filter(|(_, held)| matches!(held, Held::Placeholder(_)));
         if self.held.is_absent() {
-            return request.op != Op::Set && claims.next().is_some();
+            return request.op != Op::Set && placeholders.next().is_some();
         }
         let unique = request
             .cas_checked()
             .filter(|unique| !self.has_unique(owners, request, *unique));
         let issuer = unique.and_then(|unique| self.issuer(owners, request, unique));
-        claims.any(|(member, _)| issuer.is_some_and(|(issuer, _)| issuer.is(member)))
+        placeholders.any(|(member, _)| issuer.is_some_and(|(issuer, _)| issuer.is(member)))
     }
 
     /// Whether some copy of the item has the cas unique that a client knows. The copies of a marker can differ, so only
@@ -325,16 +326,16 @@ impl<'m> Reads<'m> {
                 Err(failure) => missed.add(member, failure),
             }
         }
-        // A route above this one has claims of its own. They count as items for the requests that make and end them.
+        // A route above this one has placeholders of its own. They count as items for the requests that make and end them.
         let is_named = |(member, held, _): &(&Member, Held, _)| {
             let tag = || owners.tag(member, &request.key, &request.hashed);
-            matches!(held, Held::Claim(cas) if request.cas_checked() == Some(tagged(*cas, tag())))
+            matches!(held, Held::Placeholder(cas) if request.cas_checked() == Some(tagged(*cas, tag())))
         };
         if found.iter().all(|(_, held, _)| held.is_absent())
-            && (found.iter().any(is_named) || RequestRef::from(request).is_claim())
+            && (found.iter().any(is_named) || RequestRef::from(request).is_placeholder())
         {
             for (_, held, _) in &mut found {
-                if let Held::Claim(cas) = *held {
+                if let Held::Placeholder(cas) = *held {
                     *held = Held::Item(cas);
                 }
             }
@@ -364,7 +365,7 @@ impl<'m> Reads<'m> {
             value: best.and_then(|(_, _, reply)| copyable(reply.as_ref()?)),
             seen: found.iter().map(|(member, held, _)| (*member, *held)).collect(),
             team: self.team,
-            claimed: None,
+            placed: None,
             began,
         }
     }

@@ -9,7 +9,7 @@ use crate::route::tree::testing::nodes::{Nodes, Then};
 use crate::route::tree::testing::{Recording, tree};
 
 const MARKER: &str = "k|#|hearth.misses";
-const CLAIM: &str = "ms k 0 F1213355080 T5~~";
+const PLACEHOLDER: &str = "ms k 0 F1213355080 T5~~";
 const ROLES: [&str; 3] = ["a", "b", "z"];
 
 struct Cluster {
@@ -186,7 +186,7 @@ fn an_add_of_a_missing_key_sends_its_placeholders_with_its_lease() {
 fn an_add_reads_first_if_a_replica_is_unwell_or_being_written() {
     let (behind, mut written) = (cluster(["-"; 3]), cluster(["-"; 3]));
     behind.tree.add_pending_delete("z", "k");
-    written.nodes.ask("a", CLAIM);
+    written.nodes.ask("a", PLACEHOLDER);
     for mut cluster in [behind, written] {
         let story = cluster.play("add k 0 0 1~x~");
         assert!(
@@ -259,7 +259,7 @@ fn a_set_claims_only_with_the_lease_once_it_has_met_another_router() {
 }
 
 #[test]
-fn an_add_whose_claim_another_write_replaces_gets_a_reply_that_an_add_can_have() {
+fn an_add_whose_placeholder_another_write_replaces_gets_a_reply_that_an_add_can_have() {
     for (line, beginning, reply) in [
         ("add k 0 0 1~x~", "cas k", "NOT_STORED~"),
         ("ms k 1 ME C5~x~", "ms k 1", "NS~"),
@@ -295,7 +295,7 @@ fn every_command_leaves_all_copies_equal_whichever_owner_had_the_item() {
 }
 
 #[test]
-fn no_command_takes_a_claim_for_an_item() {
+fn no_command_takes_a_placeholder_for_an_item() {
     for (line, reply, value) in [
         ("add k 0 0 1~x~", "STORED~", "x"),
         ("ms k 1 MA N30~x~", "HD~", "x"),
@@ -308,7 +308,7 @@ fn no_command_takes_a_claim_for_an_item() {
         ("md k I~", "NF~", "-"),
     ] {
         let mut cluster = cluster(["-"; 3]);
-        cluster.nodes.ask("a", CLAIM);
+        cluster.nodes.ask("a", PLACEHOLDER);
         assert_eq!(cluster.reply(line), reply, "{line}");
         assert_eq!(cluster.values(), [value; 3], "{line}");
     }
@@ -404,7 +404,7 @@ fn the_followers_get_the_result_if_the_leader_fails_or_loses_the_item() {
             Then::Dies,
             Then::DiesAfterIt,
             Then::Another("a", "delete k~"),
-            Then::Another("a", CLAIM),
+            Then::Another("a", PLACEHOLDER),
         ] {
             let mut cluster = cluster(["5"; 3]);
             cluster.nodes.when("a", beginning, fault);
@@ -525,7 +525,7 @@ fn a_set_that_the_leader_has_no_memory_for_stays_at_the_followers() {
 
 #[test]
 fn what_a_router_without_leases_puts_in_the_place_of_a_claim_is_replaced() {
-    for other in ["set k 0 0 3~old~", CLAIM] {
+    for other in ["set k 0 0 3~old~", PLACEHOLDER] {
         let mut cluster = cluster(["1"; 3]);
         cluster.nodes.when("a", "set", Then::Another("b", other));
         assert_eq!(cluster.reply("set k 0 0 1~x~"), "STORED~");
@@ -609,11 +609,11 @@ fn a_client_reads_the_cas_unique_that_its_write_has_returned_or_chosen() {
 }
 
 #[test]
-fn a_route_above_the_pool_can_fill_a_claim_of_its_own() {
+fn a_route_above_the_pool_can_fill_a_placeholder_of_its_own() {
     let mut cluster = cluster(["-"; 3]);
-    let claim = "ms k 0 ME F1213355080 T5 c~~";
-    let unique = cluster.reply(claim).replace("HD c", "C").replace('~', "");
-    assert_eq!(cluster.reply(claim), "NS c0~");
+    let placeholder = "ms k 0 ME F1213355080 T5 c~~";
+    let unique = cluster.reply(placeholder).replace("HD c", "C").replace('~', "");
+    assert_eq!(cluster.reply(placeholder), "NS c0~");
     assert_eq!(cluster.reply(&format!("ms k 1 {unique}~x~")), "HD~");
     assert_eq!(cluster.values(), ["x"; 3]);
 }

@@ -27,12 +27,12 @@ use protocol::encode::response::NON_NUMERIC;
 use servers::clock::Micros;
 use servers::server::FailureReply;
 
-use super::claims::{self, Claimed};
 use super::effect::{effect, is_not_numeric, needs_value};
 use super::lease::KeyLease;
 use super::line::Line;
 use super::member::{Member, Missed, copyable, may_have_done};
 use super::owners::Owners;
+use super::placeholders::{self, Placed};
 use super::read::Start;
 use super::reserve::reserve;
 use super::rivals::Rivals;
@@ -88,7 +88,7 @@ struct Write<'m, 't> {
     lease: &'t KeyLease<'m>,
     missed: Missed<'m>,
     survey: Survey<'m>,
-    claimed: Vec<Claimed<'m>>,
+    placed: Vec<Placed<'m>>,
     result: NewValue,
     /// Whether the followers have been claimed, and whether the leader has got a command since.
     is_prepared: bool,
@@ -152,7 +152,7 @@ pub(super) async fn write<'m>(
             request,
             lease: &lease,
             missed,
-            claimed: survey.claimed.take().unwrap_or_default(),
+            placed: survey.placed.take().unwrap_or_default(),
             survey,
             result: NewValue::AtLeader,
             is_prepared: false,
@@ -355,7 +355,7 @@ impl<'m> Write<'m, '_> {
     }
 
     /// Whether the pool changes from or to one copy. Other routers may then write to its server without leases, and would
-    /// take a claim there for an item.
+    /// take a placeholder there for an item.
     fn has_plain_writers(&self) -> bool {
         self.owners.is_changing() && self.survey.team.holders.len() == 1
     }
@@ -367,8 +367,8 @@ impl<'m> Write<'m, '_> {
         } = &self.survey;
         let spares_leader = whom == Whom::Followers || self.has_plain_writers();
         let is_open = |member: &&Member| {
-            let is_claimed = self.claimed.iter().any(|claimed| claimed.member.is(member));
-            !(is_claimed || self.missed.has(member) || member.is(leader) && spares_leader)
+            let is_placed = self.placed.iter().any(|placed| placed.member.is(member));
+            !(is_placed || self.missed.has(member) || member.is(leader) && spares_leader)
         };
         // Markers and the writes of earlier releases take no lease. They are decided at the first owner.
         let guarded = seen
@@ -386,17 +386,18 @@ impl<'m> Write<'m, '_> {
             )
         };
         let open = team.everyone().into_iter().filter(is_open);
-        let asked = claims::ask(open.map(with_held), self.request, self.cx);
-        let claimed = asked.answered(self.request, &mut self.missed, self.cx).await;
+        let asked = placeholders::ask(open.map(with_held), self.request, self.cx);
+        let placed = asked.answered(self.request, &mut self.missed, self.cx).await;
         self.needs_new_lease = guarded.is_some_and(|(first, _)| {
-            !self.missed.has(first) && claimed.iter().all(|claimed| !claimed.member.is(first))
+            !self.missed.has(first) && placed.iter().all(|placed| !placed.member.is(first))
         });
-        self.claimed.extend(claimed);
+        self.placed.extend(placed);
         self.is_prepared = true;
         if !spares_leader && !self.needs_new_lease {
-            let own = self.claimed.iter().find(|claimed| claimed.member.is(leader));
-            let claim = own.and_then(|own| own.claim);
-            self.survey.held = claim.map_or(Held::Nothing, |claim| Held::Claim(claim.cas()));
+            let own = self.placed.iter().find(|placed| placed.member.is(leader));
+            let placeholder = own.and_then(|own| own.placeholder);
+            self.survey.held =
+                placeholder.map_or(Held::Nothing, |placeholder| Held::Placeholder(placeholder.cas()));
             (self.survey.value, self.result, self.is_replaced) = (None, NewValue::Known(None), true);
         }
         if !host::without(host::Rule::MissedServersAreAnnouncedFirst) {
@@ -408,14 +409,14 @@ impl<'m> Write<'m, '_> {
             .filter(|_| self.owners.ledger().survive())
     }
 
-    /// Removes the item everywhere. No claim ends before all stand, so no owner can get the item back from another.
+    /// Removes the item everywhere. No placeholder ends before all stand, so no owner can get the item back from another.
     ///
     /// Returns whether the leader had the item, if that can differ from what the survey has found.
     async fn clear(&mut self) -> Option<bool> {
         if host::without(host::Rule::DeletesClaim) {
             drop(self.lease.release(&self.missed));
             for member in self.survey.team.everyone() {
-                claims::delete(member, self.request, &mut self.missed, self.cx).await;
+                placeholders::delete(member, self.request, &mut self.missed, self.cx).await;
             }
             self.survey.held = Held::Nothing;
             return None;
@@ -424,25 +425,28 @@ impl<'m> Write<'m, '_> {
         if !self.has_plain_writers() {
             return None;
         }
-        let (leader, was_claim) = (self.survey.leader, matches!(self.survey.held, Held::Claim(_)));
+        let (leader, was_placeholder) = (
+            self.survey.leader,
+            matches!(self.survey.held, Held::Placeholder(_)),
+        );
         let had_item = match self.missed.has(leader) {
             true => None,
-            false => claims::delete(leader, self.request, &mut self.missed, self.cx).await,
+            false => placeholders::delete(leader, self.request, &mut self.missed, self.cx).await,
         };
         self.missed.announce(self.request, self.cx).await;
         (self.survey.held, self.survey.value) = (Held::Nothing, None);
         (self.result, self.is_replaced) = (NewValue::Known(None), true);
-        had_item.map(|had_item| had_item && !was_claim)
+        had_item.map(|had_item| had_item && !was_placeholder)
     }
 
     async fn delete(&mut self, request: &OwnedRequest) {
-        let (held, before) = (self.survey.held, self.claimed.len());
+        let (held, before) = (self.survey.held, self.placed.len());
         let at_leader = self.clear().await;
-        let unclaimable = self.claimed[before..]
+        let unclaimable = self.placed[before..]
             .iter()
-            .filter(|claimed| claimed.claim.is_none());
+            .filter(|placed| placed.placeholder.is_none());
         let had_item =
-            held.is_item() || held == Held::Unknown && { unclaimable }.any(|claimed| claimed.had_item);
+            held.is_item() || held == Held::Unknown && { unclaimable }.any(|placed| placed.had_item);
         let reply = Reply::plain(
             if at_leader.unwrap_or(had_item) {
                 Kind::Deleted
@@ -515,7 +519,7 @@ impl<'m> Write<'m, '_> {
                 Some((_, Held::Item(_))) => {}
                 Some((_, Held::Nothing)) => self.lacking.push(member),
                 _ if self.missed.has(member) => {}
-                _ => drop(claims::delete(member, self.request, &mut self.missed, cx).await),
+                _ => drop(placeholders::delete(member, self.request, &mut self.missed, cx).await),
             }
         }
         self.survey.value = None;
@@ -527,7 +531,7 @@ impl<'m> Write<'m, '_> {
         let (first, leader, cx) = (&run[0], self.survey.leader, self.cx);
         let is_set = first.op == Op::Set;
         if needs_value(first) && self.survey.value.is_none() && self.survey.held.is_item() && !self.has_run {
-            // Without the value, the claims would destroy the last copies.
+            // Without the value, the placeholders would destroy the last copies.
             let found = self.read_leader(None).await.ok();
             let Some((_, value)) = found.filter(|(held, _)| !held.is_absent()) else {
                 self.needs_new_lease = true;
@@ -597,7 +601,7 @@ impl<'m> Write<'m, '_> {
             Ok((held, value)) if !held.is_absent() => self.note_result(run, &forms, replies, (held, value)),
             Err(failure) if self.only_counts(first) && leader.may_return(&failure, cx) => {
                 // The leader gives up its copy only for a follower that can still take the result.
-                claims::confirm(&mut self.claimed, first, &mut self.missed, cx).await;
+                placeholders::confirm(&mut self.placed, first, &mut self.missed, cx).await;
                 self.note_loss(run, replies, Some(failure));
             }
             after => self.note_loss(run, replies, after.err()),
@@ -626,12 +630,12 @@ impl<'m> Write<'m, '_> {
         true
     }
 
-    /// The command as the leader gets it. It must not take a claim for an item, nor create an item that was there.
+    /// The command as the leader gets it. It must not take a placeholder for an item, nor create an item that was there.
     fn form(&self, request: &Rc<OwnedRequest>) -> Rc<OwnedRequest> {
         let form = match self.survey.held {
             _ if request.op == Op::Set => None,
-            Held::Claim(claim) => request.add_under(claim).or_else(|| {
-                let give_back = request.give_back(claim)?;
+            Held::Placeholder(placeholder) => request.add_under(placeholder).or_else(|| {
+                let give_back = request.give_back(placeholder)?;
                 drop(self.survey.leader.ask(&Rc::new(give_back), self.cx));
                 None
             }),
@@ -677,7 +681,7 @@ impl<'m> Write<'m, '_> {
             self.replies
                 .push(as_reply_to(request, reply).with_cas_changed(|cas| tagged(cas, tag)));
         }
-        self.claimed.retain(|claimed| !claimed.member.is(leader));
+        self.placed.retain(|placed| !placed.member.is(leader));
         (self.survey.held, self.survey.seen) = (held, vec![(leader, held)]);
         (self.survey.value, self.result) = (value.clone(), NewValue::Known(value));
     }
@@ -692,8 +696,8 @@ impl<'m> Write<'m, '_> {
         };
         // The leader keeps the only copy, unless a command may still replace it.
         let takes_over =
-            |claimed: &Claimed<'_>| !claimed.member.is(leader) && (claimed.had_item || !loss.needs_item);
-        let is_outdated = self.claimed.iter().any(takes_over)
+            |placed: &Placed<'_>| !placed.member.is(leader) && (placed.had_item || !loss.needs_item);
+        let is_outdated = self.placed.iter().any(takes_over)
             || !self.only_counts(&run[0]) && replies.iter().any(may_have_done);
         match failure {
             Some(failure) if is_outdated || run[0].op == Op::Set => self.missed.add(leader, failure),
@@ -726,14 +730,14 @@ impl<'m> Write<'m, '_> {
         }
         // A server that could not be asked may have refused the command.
         let is_decided = self.survey.held != Held::Unknown || run[0].op == Op::Set;
-        self.claimed.retain(|claimed| !claimed.member.is(leader));
+        self.placed.retain(|placed| !placed.member.is(leader));
         (self.result, self.loss) = (NewValue::Known(value.filter(|_| is_decided)), Some(loss));
     }
 
     /// Step 4.
     async fn finish(mut self) -> Written<'m> {
         let (request, leader, cx) = (self.request, self.survey.leader, self.cx);
-        if !self.is_prepared && self.claimed.is_empty() {
+        if !self.is_prepared && self.placed.is_empty() {
             drop(self.lease.release(&self.missed));
             return self.written();
         }
@@ -748,9 +752,9 @@ impl<'m> Write<'m, '_> {
         };
         let is_last_copy = value.is_some() && self.has_last_copy_to_store();
         let ends = Vec::from_iter(
-            self.claimed
+            self.placed
                 .iter()
-                .filter_map(|claimed| self.end(claimed, value.as_ref())),
+                .filter_map(|placed| self.end(placed, value.as_ref())),
         );
         let released = self.lease.release(&self.missed);
         let (mut copies, mut disturbed) = (Vec::new(), Vec::new());
@@ -774,7 +778,7 @@ impl<'m> Write<'m, '_> {
         for member in disturbed {
             let leader = Some(leader).filter(|leader| !self.missed.has(leader));
             let leader = leader.or_else(|| copies.first().map(|(member, _)| *member));
-            claims::remove_foreign(member, leader, request, &mut self.missed, cx).await;
+            placeholders::remove_foreign(member, leader, request, &mut self.missed, cx).await;
             self.lacking.extend(value.is_some().then_some(member));
         }
         self.missed.announce(request, cx).await;
@@ -787,28 +791,28 @@ impl<'m> Write<'m, '_> {
         self.written()
     }
 
-    /// Whether the leader has failed, and one follower takes its place. If that one is slow too, it has its claim or the
+    /// Whether the leader has failed, and one follower takes its place. If that one is slow too, it has its placeholder or the
     /// result. Neither is old, so it needs no pending delete.
     fn has_last_copy_to_store(&self) -> bool {
-        matches!(&self.claimed[..], [only] if only.had_item && only.claim.is_some())
+        matches!(&self.placed[..], [only] if only.had_item && only.placeholder.is_some())
             && self.missed.has(self.survey.leader)
             && !self.loss.as_ref().is_some_and(Loss::repeats_command)
             && !host::without("LastCopyStays")
     }
 
-    /// Ends a claim, with the value if this server should have it.
+    /// Ends a placeholder, with the value if this server should have it.
     fn end(
         &self,
-        Claimed {
+        Placed {
             member,
-            claim,
+            placeholder,
             had_item,
-        }: &Claimed<'m>,
+        }: &Placed<'m>,
         value: Option<&Value>,
     ) -> Option<(&'m Member, Subrequest)> {
         let (request, cx) = (self.request, self.cx);
-        let Some(claim) = claim.map(|claim| claim.on(&member.account, cx)) else {
-            // A server without claims may have got a value from a write that takes no leases.
+        let Some(placeholder) = placeholder.map(|placeholder| placeholder.on(&member.account, cx)) else {
+            // A server without placeholders may have got a value from a write that takes no leases.
             return Some((
                 member,
                 member.ask(&Rc::new(request.delete().filter(|_| self.has_run)?), cx),
@@ -816,19 +820,19 @@ impl<'m> Write<'m, '_> {
         };
         let is_holder = self.survey.team.holders.iter().any(|holder| holder.is(member));
         let is_current = *had_item || self.loss.as_ref().is_none_or(|loss| !loss.needs_item);
-        let end = match value.filter(|_| is_holder && is_current && claim.is_good(cx)) {
+        let end = match value.filter(|_| is_holder && is_current && placeholder.is_good(cx)) {
             Some(value) => {
                 let assigned = self.assigned.map(|assigned| tagged(assigned, self.tag(member)));
-                let store = request.store_copy(claim.cas(), value, assigned)?;
+                let store = request.store_copy(placeholder.cas(), value, assigned)?;
                 // A failed `cas` leaves no pending delete, but only a server that may be read gets one.
                 match self.has_last_copy_to_store() && member.ledger.may_read(&member.server, &request.key) {
                     true => OwnedRequest { op: Op::Cas, ..store },
                     false => store,
                 }
             }
-            // A set that waits for the lease may have destroyed this copy. The claim makes other writes wait for it.
+            // A set that waits for the lease may have destroyed this copy. The placeholder makes other writes wait for it.
             None if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,
-            None => request.give_back(claim.cas())?,
+            None => request.give_back(placeholder.cas())?,
         };
         Some((member, member.ask(&Rc::new(end), cx)))
     }

@@ -6,15 +6,15 @@
 //!
 //! | server | meta commands of clients | claims |
 //! |---|---|---|
-//! | memcached 1.6.10 or newer, cache-node | sent unchanged | yes, unless cas uniques are off (`-C`), which the first claim detects |
+//! | memcached 1.6.10 or newer, cache-node | sent unchanged | yes, unless cas uniques are off (`-C`), which the first placeholder detects |
 //! | anything else | sent as [classic commands](OwnedRequest::in_classic), or rejected | rejected immediately with `ERROR` |
 //!
 //! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands. 1.6.10 to 1.6.12
 //! refuse every `md` with a cas unique, so they get [a store of an expired item](OwnedRequest::delete_as_store) instead.
 //! If the `md` keeps the item, the router compares the cas unique itself.
 //!
-//! This module also hides [claims](crate::wire::request::CLAIM_FLAGS) from clients that request an item
-//! without its client flags. If a reply includes the flags, a claim can be recognized from the reply alone.
+//! This module also hides [placeholders](crate::wire::request::CLAIM_FLAGS) from clients that request an item
+//! without its client flags. If a reply includes the flags, a placeholder can be recognized from the reply alone.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -35,8 +35,8 @@ use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// Maximum attempts to send `version` when connections keep closing in between.
 const TRIES: usize = 5;
-/// The longest TTL of a claim, in seconds.
-const CLAIM_MAX: i64 = 10;
+/// The longest TTL of a placeholder, in seconds.
+const PLACEHOLDER_MAX: i64 = 10;
 /// The first memcached whose `md` compares the cas unique that it was given.
 pub(crate) const CONDITIONAL_DELETES: Version = Version(1, 6, 13);
 
@@ -57,7 +57,7 @@ pub(crate) struct Lane {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialect {
     Classic,
-    Meta(Claims),
+    Meta(Placeholders),
     /// Accepts every command. Used by handle tests, which script the server's replies.
     #[cfg(test)]
     Any,
@@ -66,7 +66,7 @@ enum Dialect {
 /// Whether a server can store claims, the placeholder items for keys that are being filled. That requires cas
 /// uniques.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Claims {
+enum Placeholders {
     Untried,
     Hold,
     Useless,
@@ -80,7 +80,7 @@ impl Dialect {
     /// Derives the dialect from a server's reply to `version`.
     fn of(reply: &Reply) -> Self {
         match version_in(reply) {
-            Some(version) if version.has_meta_commands() => Self::Meta(Claims::Untried),
+            Some(version) if version.has_meta_commands() => Self::Meta(Placeholders::Untried),
             _ => Self::Classic,
         }
     }
@@ -88,9 +88,9 @@ impl Dialect {
     /// Whether a meta request can be sent unchanged to a server with this command set, and its reply returned
     /// unchanged.
     fn takes(self, request: &RequestRef<'_>) -> bool {
-        let claims = match self {
+        let placeholders = match self {
             Self::Classic => return false,
-            Self::Meta(claims) => claims,
+            Self::Meta(placeholders) => placeholders,
             #[cfg(test)]
             Self::Any => return request.expect != ReplyFormat::MetaPeek,
         };
@@ -98,7 +98,7 @@ impl Dialect {
             ReplyFormat::MetaGet => request.asks_for_flags(),
             ReplyFormat::MetaDebug => false,
             ReplyFormat::MetaPeek => request.is_inspection(),
-            ReplyFormat::MetaSet => claims == Claims::Hold || !request.is_claim(),
+            ReplyFormat::MetaSet => placeholders == Placeholders::Hold || !request.is_placeholder(),
             _ => true,
         }
     }
@@ -187,8 +187,10 @@ impl Lane {
         let hello = hello.map(|hello| cx.ask(&direct, &Rc::new(hello)));
         let reply = match (dialect, request.expect) {
             (Dialect::Classic, _) => in_classic(&direct, request, cx).await,
-            (Dialect::Meta(claims), ReplyFormat::MetaSet) if RequestRef::from(request).is_claim() => {
-                self.claim(claims, &direct, server, request, cx).await
+            (Dialect::Meta(placeholders), ReplyFormat::MetaSet)
+                if RequestRef::from(request).is_placeholder() =>
+            {
+                self.placeholder(placeholders, &direct, server, request, cx).await
             }
             (_, ReplyFormat::MetaDelete) => self.delete(&direct, request, cx).await,
             (_, ReplyFormat::MetaGet) => get(&direct, request, cx).await,
@@ -255,32 +257,32 @@ impl Lane {
         reply
     }
 
-    /// Handles `me`, whose reply has no client flags. An item with a short TTL may be a claim, so it is checked
+    /// Handles `me`, whose reply has no client flags. An item with a short TTL may be a placeholder, so it is checked
     /// with a second request.
     async fn debug(&self, direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
         let reply = cx.ask(direct, request).await;
         // Older versions of memcached write all times with a minus sign. -1 means no expiry.
         if let Some((_, ttl)) = reply.inspected()
             && ttl != -1
-            && ttl.saturating_abs() <= CLAIM_MAX
+            && ttl.saturating_abs() <= PLACEHOLDER_MAX
             && let Some(read) = request.read_metadata()
-            && self.peek(direct, &Rc::new(read), cx).await.is_claim()
+            && self.peek(direct, &Rc::new(read), cx).await.is_placeholder()
         {
             return Reply::nothing(request);
         }
         reply
     }
 
-    /// Creates a claim, and detects from the reply whether the server supports claims.
-    async fn claim(
+    /// Creates a placeholder, and detects from the reply whether the server supports claims.
+    async fn placeholder(
         &self,
-        claims: Claims,
+        placeholders: Placeholders,
         direct: &Handle,
         server: &Server,
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Reply {
-        if claims == Claims::Useless {
+        if placeholders == Placeholders::Useless {
             return unknown_command();
         }
         let ended = cx.connections_ended();
@@ -290,9 +292,13 @@ impl Lane {
         }
         let holds = reply.meta_flag(b'c').is_some_and(|cas| cas != 0);
         limited::learn(server, Lack::CasUniques, !holds);
-        let claims = if holds { Claims::Hold } else { Claims::Useless };
+        let placeholders = if holds {
+            Placeholders::Hold
+        } else {
+            Placeholders::Useless
+        };
         if cx.connections_ended() == ended {
-            self.known.set(Some((ended, Dialect::Meta(claims))));
+            self.known.set(Some((ended, Dialect::Meta(placeholders))));
         }
         if holds {
             return reply;
@@ -311,7 +317,7 @@ fn unknown_command() -> Reply {
 
 /// Emulates a meta request with classic commands.
 async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-    if request.expect == ReplyFormat::MetaPeek || RequestRef::from(request).is_claim() {
+    if request.expect == ReplyFormat::MetaPeek || RequestRef::from(request).is_placeholder() {
         // Do not emulate the meta requests that the router itself sends to inspect or claim a key. The code
         // that sends them has a fallback for `ERROR`.
         return unknown_command();
@@ -336,7 +342,7 @@ async fn in_classic(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContex
     reply.in_meta(request)
 }
 
-/// Handles an `mg` without the `f` flag. It requests the client flags to detect a claim, then removes them
+/// Handles an `mg` without the `f` flag. It requests the client flags to detect a placeholder, then removes them
 /// from the reply.
 async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
     let Some((read, added)) = request.asking_for_flags() else {

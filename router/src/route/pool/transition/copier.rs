@@ -10,7 +10,7 @@ use cluster::transition::CLAIM_TTL;
 use super::decide::TIMEOUT;
 use super::moving::Moving;
 use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
-use crate::route::pool::copy::{Claim, Place, claim_missing, fetch};
+use crate::route::pool::copy::{Place, Placeholder, fetch, placeholder_if_missing};
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::held::Held;
 use crate::wire::reply::{Kind, Reply};
@@ -49,52 +49,52 @@ impl Copier {
             let ended = cx.connections_ended();
             let (at_old, at_new) = (Held::at(old, request, cx), Held::at(&self.new, request, cx));
             let (at_old, at_new) = (at_old.await, at_new.await?);
-            let claim = match (at_old, at_new) {
+            let placeholder = match (at_old, at_new) {
                 (Err(failure), _) => return Ok(AtOld::Unknown(Some(failure))),
                 // The new server may have been read before another request moved the item.
-                (Ok(Held::Nothing | Held::Claim(_)), held) => {
+                (Ok(Held::Nothing | Held::Placeholder(_)), held) => {
                     return Ok(AtOld::Nothing(held.is_item().then_some(held)));
                 }
                 (_, Held::Item(_)) => return Ok(AtOld::Copy(at_new)),
-                (_, Held::Unknown) => return Ok(self.without_claims(old, request, cx).await),
-                // The claim of another copy serves as well, because the item is read afterwards.
-                (_, Held::Claim(cas)) => Claim::new(cas, ended),
-                (_, Held::Nothing) => match claim_missing(&self.new, request, CLAIM_TTL, cx).await {
+                (_, Held::Unknown) => return Ok(self.without_placeholders(old, request, cx).await),
+                // The placeholder of another copy serves as well, because the item is read afterwards.
+                (_, Held::Placeholder(cas)) => Placeholder::new(cas, ended),
+                (_, Held::Nothing) => match placeholder_if_missing(&self.new, request, CLAIM_TTL, cx).await {
                     None => continue,
-                    Some(Place::Ours(claim)) => claim,
+                    Some(Place::Ours(placeholder)) => placeholder,
                     Some(Place::Failed(failure)) => {
-                        // The server may still execute the request, and so keep a claim that no request ends.
-                        self.moving.expect_claims();
+                        // The server may still execute the request, and so keep a placeholder that no request ends.
+                        self.moving.expect_placeholders();
                         return Err(failure);
                     }
-                    Some(_) => return Ok(self.without_claims(old, request, cx).await),
+                    Some(_) => return Ok(self.without_placeholders(old, request, cx).await),
                 },
             };
-            if let Some(at_old) = self.fill(claim, old, request, cx).await? {
+            if let Some(at_old) = self.fill(placeholder, old, request, cx).await? {
                 return Ok(at_old);
             }
         }
         Err(Reply::server_error("the key is being moved: try again"))
     }
 
-    /// Replaces a claim with the old server's item. Returns `None` if another request was first.
+    /// Replaces a placeholder with the old server's item. Returns `None` if another request was first.
     async fn fill(
         &self,
-        claim: Claim,
+        placeholder: Placeholder,
         old: &Handle,
         request: &Rc<OwnedRequest>,
         cx: &TaskContext,
     ) -> Result<Option<AtOld>, Reply> {
         let fetched = fetch(old, request, cx).await;
         let value = fetched.as_ref().ok().and_then(|found| found.value(None));
-        let end = value.as_ref().filter(|_| claim.is_good(cx));
-        let end = end.and_then(|value| request.store_copy(claim.cas(), value, None));
-        let Some(end) = end.or_else(|| request.give_back(claim.cas())) else {
+        let end = value.as_ref().filter(|_| placeholder.is_good(cx));
+        let end = end.and_then(|value| request.store_copy(placeholder.cas(), value, None));
+        let Some(end) = end.or_else(|| request.give_back(placeholder.cas())) else {
             return Ok(Some(AtOld::Only(Held::Nothing)));
         };
         let (reply, counters) = (cx.ask(&self.new, &Rc::new(end)).await, &self.moving.counters);
         if reply.failed() {
-            self.moving.lose_claim();
+            self.moving.lose_placeholder();
         }
         Ok(match (fetched, reply.kind()) {
             _ if matches!(reply, Reply::Failed { .. }) => return Err(reply),
@@ -113,7 +113,12 @@ impl Copier {
     }
 
     /// Where the item is, if the new server cannot take copies.
-    async fn without_claims(&self, old: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> AtOld {
+    async fn without_placeholders(
+        &self,
+        old: &Handle,
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> AtOld {
         match fetch(old, request, cx).await {
             Ok(_) => AtOld::Only(Held::Unknown),
             Err(failure) if failure.failed() => AtOld::Unknown(Some(failure)),
@@ -130,11 +135,14 @@ impl Route for Copier {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let old = self.moving.old_owner(&request.hashed, &self.after);
-            match (old, claim_missing(&self.new, &request, CLAIM_TTL, &cx).await) {
-                (Some(old), Some(Place::Ours(claim))) => {
-                    drop(self.fill(claim, &self.old[old], &request, &cx).await)
+            match (
+                old,
+                placeholder_if_missing(&self.new, &request, CLAIM_TTL, &cx).await,
+            ) {
+                (Some(old), Some(Place::Ours(placeholder))) => {
+                    drop(self.fill(placeholder, &self.old[old], &request, &cx).await)
                 }
-                (_, Some(Place::Failed(_))) => self.moving.expect_claims(),
+                (_, Some(Place::Failed(_))) => self.moving.expect_placeholders(),
                 _ => {}
             }
             Reply::nothing(&request)

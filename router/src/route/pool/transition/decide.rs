@@ -1,5 +1,5 @@
-//! Runs a command at a key's new server, where the claim of a copy can take the place of a missing item at any moment.
-//! No command takes such a claim for an item.
+//! Runs a command at a key's new server, where the placeholder of a copy can take the place of a missing item at any moment.
+//! No command takes such a placeholder for an item.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::encode::response::TOUCHED;
 
 use crate::route::engine::{Handle, TaskContext};
-use crate::route::pool::copy::Claim;
+use crate::route::pool::copy::Placeholder;
 use crate::route::pool::held::{Held, as_reply_to, is_done, missing};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
@@ -47,11 +47,13 @@ async fn attempt(
     let ask = |form: OwnedRequest| cx.ask(server, &Rc::new(form));
     let form = match held {
         Held::Unknown | Held::Item(0) => return Ok(cx.ask(server, request).await),
-        // A route above this one has claims of its own.
-        Held::Claim(cas) if request.cas_checked() == Some(cas) || RequestRef::from(request).is_claim() => {
+        // A route above this one has placeholders of its own.
+        Held::Placeholder(cas)
+            if request.cas_checked() == Some(cas) || RequestRef::from(request).is_placeholder() =>
+        {
             return Ok(cx.ask(server, request).await);
         }
-        Held::Claim(cas) => match (request.add_under(cas), request.give_back(cas)) {
+        Held::Placeholder(cas) => match (request.add_under(cas), request.give_back(cas)) {
             (Some(add), _) => Some(add),
             // The copy could still bring an item that the old server had earlier.
             (None, Some(give_back)) => {
@@ -65,14 +67,14 @@ async fn attempt(
         },
         _ if let Some(refusal) = held.refusal(request) => return Ok(refusal),
         Held::Nothing if request.extends_item() => {
-            let claim = Claim::of_missing(server, request, cx).await;
-            claim.and_then(|claim| claim.add(request))
+            let placeholder = Placeholder::of_missing(server, request, cx).await;
+            placeholder.and_then(|placeholder| placeholder.add(request))
         }
         Held::Nothing => None,
         Held::Item(_) if request.has_condition() => None,
         Held::Item(cas) => match request.op {
             Op::Delete => request.delete_under(cas),
-            // Unlike `touch`, `mg` shows whether it has met a claim.
+            // Unlike `touch`, `mg` shows whether it has met a placeholder.
             Op::Touch => {
                 (request.new_exptime()).and_then(|exptime| request.peek()?.with_meta_flag(b'T', exptime.0))
             }

@@ -8,7 +8,7 @@
 //!
 //! So O never gets a new value, and loses its item before N changes. An item at O is therefore current, and safe to
 //! copy. N has the item before O loses it, so a get that misses at O finds it at N. The copy uses a
-//! [claim](super::copy) at N, which any write there removes.
+//! [placeholder](super::copy) at N, which any write there removes.
 //!
 //! Routers enter `pull` at different times. A get in `fence` therefore reads N too, where another router may have
 //! stored the key. N was cleaned before the change, and every write since then has reached it.
@@ -298,11 +298,11 @@ fn is_read(request: &RequestRef<'_>) -> bool {
     matches!(request.op, Op::Get | Op::Gets) && !request.asks_for_lease()
 }
 
-/// Whether the old owner may have an item that this reply lacks. Only the router's own reads see the claim of a copy.
+/// Whether the old owner may have an item that this reply lacks. Only the router's own reads see the placeholder of a copy.
 fn lacks_item(request: &RequestRef<'_>, reply: ReplyRef<'_>) -> bool {
     reply.is_miss()
         || reply.failed()
-        || request.expect == ReplyFormat::MetaPeek && reply.to_reply().is_claim()
+        || request.expect == ReplyFormat::MetaPeek && reply.to_reply().is_placeholder()
 }
 
 impl Route for TransitionRoute {

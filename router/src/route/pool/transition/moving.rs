@@ -41,8 +41,8 @@ pub(crate) struct Moving {
     /// The servers of the old hash ring `before`, in the ring's order.
     pub servers: Vec<Arc<Server>>,
     pub counters: Arc<MovingCounters>,
-    /// The last time at which a claim (the placeholder item of a copy) may have been abandoned on a server.
-    claim_lost: Mutex<Option<Instant>>,
+    /// The last time at which a placeholder (the placeholder item of a copy) may have been abandoned on a server.
+    placeholder_lost: Mutex<Option<Instant>>,
     /// The phase that the workers are in, and since when.
     phase: Mutex<Option<(Phase, Instant)>>,
     /// Set when the pool has returned to the servers of `before`.
@@ -67,7 +67,7 @@ impl Moving {
             servers: before.servers_of(&view.pool.servers)?,
             before,
             counters: Arc::clone(counters),
-            claim_lost: Mutex::default(),
+            placeholder_lost: Mutex::default(),
             phase: Mutex::default(),
             is_taken_back: AtomicBool::new(false),
             is_on_demand: AtomicBool::new(false),
@@ -87,23 +87,23 @@ impl Moving {
         (self.servers[place].address != *after.owner(key)).then_some(place)
     }
 
-    /// Records that copying an item failed. Its claim (placeholder item) may stay on the new server until it
+    /// Records that copying an item failed. Its placeholder may stay on the new server until it
     /// expires.
-    pub(crate) fn lose_claim(&self) {
-        self.expect_claims();
+    pub(crate) fn lose_placeholder(&self) {
+        self.expect_placeholders();
         self.counters.failed.fetch_add(1, Relaxed);
     }
 
-    /// Records that abandoned claims (placeholder items of unfinished copies) may exist on the servers as of
+    /// Records that abandoned placeholders (placeholder items of unfinished copies) may exist on the servers as of
     /// now.
-    pub(crate) fn expect_claims(&self) {
-        *self.claim_lost.lock() = Some(clock::now());
+    pub(crate) fn expect_placeholders(&self) {
+        *self.placeholder_lost.lock() = Some(clock::now());
     }
 
-    /// Whether all claims (placeholder items) that unfinished copies may have left on the servers have
+    /// Whether all placeholders (placeholder items) that unfinished copies may have left on the servers have
     /// expired.
-    pub(crate) fn claims_are_over(&self) -> bool {
-        self.claim_lost
+    pub(crate) fn placeholders_are_over(&self) -> bool {
+        self.placeholder_lost
             .lock()
             .is_none_or(|lost| clock::now() > lost + CLAIM_TTL)
     }

@@ -64,7 +64,7 @@ fn in_fence_the_old_owner_is_read_first_and_a_set_waits() {
     );
 }
 
-const CLAIM: &str = "ms k 0 F1213355080 T5~~";
+const PLACEHOLDER: &str = "ms k 0 F1213355080 T5~~";
 
 /// Servers that hold these values under `k`.
 fn nodes(values: [&str; 2]) -> Nodes {
@@ -72,7 +72,7 @@ fn nodes(values: [&str; 2]) -> Nodes {
     for (server, value) in ["a", "b"].into_iter().zip(values) {
         match value {
             "-" => {}
-            "claim" => drop(nodes.ask(server, CLAIM)),
+            "claim" => drop(nodes.ask(server, PLACEHOLDER)),
             _ => drop(nodes.ask(server, &format!("add k 7 600 {}~{value}~", value.len()))),
         }
     }
@@ -143,7 +143,7 @@ fn a_get_finds_an_item_that_moves_while_it_reads() {
 }
 
 #[test]
-fn no_command_takes_a_claim_for_an_item() {
+fn no_command_takes_a_placeholder_for_an_item() {
     for (line, beginning, expected) in [
         ("add k 0 0 1~x~", "add", "STORED~ - x"),
         ("ms k 1 MA N30~x~", "ms k 1", "HD~ - x"),
@@ -162,9 +162,9 @@ fn no_command_takes_a_claim_for_an_item() {
                 expected,
                 "{line}"
             );
-            // The claim comes after the router has read the server.
+            // The placeholder comes after the router has read the server.
             let mut nodes = nodes(["-", if expected.ends_with('-') { "5" } else { "-" }]);
-            nodes.when("b", beginning, Then::Another("b", CLAIM));
+            nodes.when("b", beginning, Then::Another("b", PLACEHOLDER));
             assert_eq!(outcome(phase, &mut nodes, line), expected, "{line}");
         }
     }
@@ -194,13 +194,13 @@ fn nothing_is_guessed_about_a_new_owner_that_fails() {
                 story.ends_with("=> timeout") && nodes.value("a") == "5",
                 "{story}"
             );
-            assert_eq!(moving.claims_are_over(), are_over, "{story}");
+            assert_eq!(moving.placeholders_are_over(), are_over, "{story}");
         }
     }
 }
 
 #[test]
-fn a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_claims() {
+fn a_key_stays_with_its_old_owner_if_the_new_one_can_hold_no_placeholders() {
     for (old, line, expected) in [
         ("5", "append k 0 0 1~x~", "STORED~ 5x -"),
         ("5", "add k 0 0 1~x~", "NOT_STORED~ 5 -"),

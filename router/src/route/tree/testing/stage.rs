@@ -206,7 +206,7 @@ impl<'t, 's> TestCall<'t, 's> {
         let says = match &mut self.script {
             Script::Replies(says) => *says,
             Script::Nodes(nodes) => {
-                return without_claims(
+                return without_placeholders(
                     reply(&nodes.answer(self.tree, name, wire), sent.expect),
                     sent.expect,
                 );
@@ -225,7 +225,7 @@ impl<'t, 's> TestCall<'t, 's> {
 }
 
 /// Hides claims, as the connection to a server does.
-fn without_claims(reply: Reply, expect: ReplyFormat) -> Reply {
+fn without_placeholders(reply: Reply, expect: ReplyFormat) -> Reply {
     match reply.bytes() {
         Some(bytes) if reply.is_hit() && matches!(expect, ReplyFormat::Retrieval | ReplyFormat::MetaGet) => {
             let (kind, bytes) = client::without_placeholders(bytes, expect);

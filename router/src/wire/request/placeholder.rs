@@ -1,7 +1,7 @@
-//! Requests that create and end claims. A claim is an empty placeholder item on a server. Its holder knows
-//! the cas unique and replaces the claim by compare-and-swap, which fails if another write came first.
+//! Requests that create and end claims. A placeholder is an empty placeholder item on a server. Its holder knows
+//! the cas unique and replaces the placeholder by compare-and-swap, which fails if another write came first.
 //!
-//! The client flags [`CLAIM_FLAGS`] mark a claim, and routers return a miss for it. `mg KEY … N<seconds>`
+//! The client flags [`CLAIM_FLAGS`] mark a placeholder, and routers return a miss for it. `mg KEY … N<seconds>`
 //! could read and claim in one request, but it cannot set client flags.
 
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::{KeyRequest, Op, OwnedRequest, ReplyFormat, Value};
 /// Bytes to reserve for an `ms` in addition to its key and value.
 const AROUND_BYTES: usize = 64;
 
-/// The condition under which a claim (placeholder item) is stored: always, if the key is missing, or if its
+/// The condition under which a placeholder is stored: always, if the key is missing, or if its
 /// item has a given cas unique.
 #[derive(Clone, Copy)]
 pub(crate) enum Condition {
@@ -28,8 +28,8 @@ pub(crate) enum Condition {
     Cas(u64),
 }
 
-/// Appends a request that stores a claim for the time `span`. Returns `None` if the key is too long to send.
-pub(crate) fn write_claim(
+/// Appends a request that stores a placeholder for the time `span`. Returns `None` if the key is too long to send.
+pub(crate) fn write_placeholder(
     wire: &mut BytesMut,
     key: &[u8],
     condition: Condition,
@@ -70,30 +70,30 @@ pub(crate) fn write_store_under(
 }
 
 impl OwnedRequest {
-    /// Builds a request that replaces any item of the key with a claim, which is an empty placeholder. Like
+    /// Builds a request that replaces any item of the key with a placeholder, which is an empty placeholder. Like
     /// the builders below, it returns `None` if the key is too long to send.
-    pub(crate) fn claim_over(&self) -> Option<Self> {
-        self.store_claim(Condition::None, CLAIM_TTL)
+    pub(crate) fn placeholder_over(&self) -> Option<Self> {
+        self.store_placeholder(Condition::None, CLAIM_TTL)
     }
 
-    /// Builds a request that stores a claim, which is an empty placeholder, for the time `span` if the key is
+    /// Builds a request that stores a placeholder, which is an empty placeholder, for the time `span` if the key is
     /// missing.
-    pub(crate) fn claim_missing(&self, span: Duration) -> Option<Self> {
-        self.store_claim(Condition::Missing, span)
+    pub(crate) fn placeholder_if_missing(&self, span: Duration) -> Option<Self> {
+        self.store_placeholder(Condition::Missing, span)
     }
 
-    /// Builds a request that replaces the item with a claim, if it has this cas unique.
-    pub(crate) fn claim_under(&self, cas: u64) -> Option<Self> {
-        self.store_claim(Condition::Cas(cas), CLAIM_TTL)
+    /// Builds a request that replaces the item with a placeholder, if it has this cas unique.
+    pub(crate) fn placeholder_under(&self, cas: u64) -> Option<Self> {
+        self.store_placeholder(Condition::Cas(cas), CLAIM_TTL)
     }
 
-    fn store_claim(&self, condition: Condition, span: Duration) -> Option<Self> {
+    fn store_placeholder(&self, condition: Condition, span: Duration) -> Option<Self> {
         let mut wire = BytesMut::with_capacity(self.key.len() + AROUND_BYTES);
-        let op = write_claim(&mut wire, &self.key, condition, span)?;
+        let op = write_placeholder(&mut wire, &self.key, condition, span)?;
         Some(self.with_meta(op, ReplyFormat::MetaSet, wire))
     }
 
-    /// Builds a request that stores a value only if the key still holds the claim with the cas unique
+    /// Builds a request that stores a value only if the key still holds the placeholder with the cas unique
     /// `cas`.
     pub(crate) fn store_under(&self, cas: u64, value: &Value) -> Option<Self> {
         let mut wire = BytesMut::with_capacity(self.key.len() + value.2.len() + AROUND_BYTES);
@@ -141,7 +141,7 @@ impl OwnedRequest {
         self.store_under(u64::MAX, &(0, Exptime(-1), Bytes::new()))
     }
 
-    /// Builds a request that removes the key's claim if it still has the cas unique `cas`.
+    /// Builds a request that removes the key's placeholder if it still has the cas unique `cas`.
     pub(crate) fn give_back(&self, cas: u64) -> Option<Self> {
         let mut wire = BytesMut::new();
         let mut scratch = Base64Scratch::new();
@@ -151,7 +151,7 @@ impl OwnedRequest {
         Some(self.with_meta(Op::Delete, ReplyFormat::MetaDelete, wire))
     }
 
-    /// Rewrites a store that creates its item, so that it replaces the claim with the cas unique `cas`
+    /// Rewrites a store that creates its item, so that it replaces the placeholder with the cas unique `cas`
     /// instead of failing on it. Returns `None` for other commands.
     pub(crate) fn add_under(&self, cas: u64) -> Option<Self> {
         if !self.creates_item() {
@@ -309,13 +309,16 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_taken_and_ends_by_a_copy_an_add_or_nothing() {
+    fn a_placeholder_is_taken_and_ends_by_a_copy_an_add_or_nothing() {
         let get = OwnedRequest::spelled("get k~");
         assert_eq!(wire(get.give_back(92)), "md k C92~");
         let value = (7, Exptime(1052), Bytes::from_static(b"x"));
         assert_eq!(wire(get.store_under(92, &value)), "ms k 1 C92 F7 T1052~x~");
-        assert_eq!(wire(get.claim_over()), "ms k 0 F1213355080 T5 c~~");
-        assert_eq!(wire(get.claim_missing(CLAIM_TTL)), "ms k 0 ME F1213355080 T5 c~~");
+        assert_eq!(wire(get.placeholder_over()), "ms k 0 F1213355080 T5 c~~");
+        assert_eq!(
+            wire(get.placeholder_if_missing(CLAIM_TTL)),
+            "ms k 0 ME F1213355080 T5 c~~"
+        );
         for (line, under) in [
             ("add k 7 60 1~x~", "cas k 7 60 1 92~x~"),
             ("ms k 1 ME T60 c~x~", "ms k 1 T60 c C92~x~"),

@@ -1,4 +1,4 @@
-//! The claims with which a write replaces the copies of its key. While they stand, the old value cannot be read from
+//! The placeholders with which a write replaces the copies of its key. While they stand, the old value cannot be read from
 //! these servers, and nothing is copied to them.
 
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use cluster::transition::CLAIM_TTL;
 use super::member::{Member, Missed, ask_all};
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
-use crate::route::pool::copy::Claim;
+use crate::route::pool::copy::Placeholder;
 use crate::route::pool::held::Held;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
@@ -18,11 +18,11 @@ use crate::wire::request::{Op, OwnedRequest};
 const REMOVALS_MAX: usize = 4;
 
 /// A server whose copy is gone.
-pub(super) struct Claimed<'m> {
+pub(super) struct Placed<'m> {
     pub member: &'m Member,
     /// `None` if the server cannot hold claims. It then gets no copies.
-    pub claim: Option<Claim>,
-    /// Whether the claim has replaced the item that the write has read, so that no other write came between.
+    pub placeholder: Option<Placeholder>,
+    /// Whether the placeholder has replaced the item that the write has read, so that no other write came between.
     pub had_item: bool,
 }
 
@@ -33,29 +33,32 @@ pub(super) struct Asked<'m> {
     ended: u64,
 }
 
-/// Replaces the copies on these servers with claims. Each comes with what it was seen to hold, if that matters. A
+/// Replaces the copies on these servers with placeholders. Each comes with what it was seen to hold, if that matters. A
 /// server that was seen without an item keeps what it has got since.
 pub(super) fn ask<'m>(
     members: impl Iterator<Item = (&'m Member, Held)>,
     request: &OwnedRequest,
     cx: &TaskContext,
 ) -> Asked<'m> {
-    // Like a delete, a claim also goes to a server with a pending delete, and costs only a miss if it arrives late.
-    let as_delete = |claim: OwnedRequest| {
+    // Like a delete, a placeholder also goes to a server with a pending delete, and costs only a miss if it arrives late.
+    let as_delete = |placeholder: OwnedRequest| {
         Rc::new(OwnedRequest {
             op: Op::Delete,
-            ..claim
+            ..placeholder
         })
     };
-    let over = request.claim_over().or_else(|| request.delete()).map(as_delete);
+    let over = request
+        .placeholder_over()
+        .or_else(|| request.delete())
+        .map(as_delete);
     let ask = |(member, held): (&'m Member, Held)| {
         let conditional = match held {
-            Held::Item(cas @ 1..) | Held::Claim(cas @ 1..) => request.claim_under(cas),
-            Held::Nothing => request.claim_missing(CLAIM_TTL),
+            Held::Item(cas @ 1..) | Held::Placeholder(cas @ 1..) => request.placeholder_under(cas),
+            Held::Nothing => request.placeholder_if_missing(CLAIM_TTL),
             _ => None,
         };
         Some(match conditional.map(as_delete) {
-            Some(claim) => (member, held, member.ask(&claim, cx)),
+            Some(placeholder) => (member, held, member.ask(&placeholder, cx)),
             None => (member, Held::Unknown, member.ask(over.as_ref()?, cx)),
         })
     };
@@ -72,11 +75,11 @@ impl<'m> Asked<'m> {
         request: &OwnedRequest,
         missed: &mut Missed<'m>,
         cx: &TaskContext,
-    ) -> Vec<Claimed<'m>> {
-        let (mut claimed, mut changed) = (Vec::with_capacity(self.replies.len()), Vec::new());
+    ) -> Vec<Placed<'m>> {
+        let (mut placed, mut changed) = (Vec::with_capacity(self.replies.len()), Vec::new());
         for (member, held, reply) in self.replies {
-            let (claim, had_item) = match Claim::of(reply.await, self.ended) {
-                Ok(claim) => (Some(claim), held.is_item()),
+            let (placeholder, had_item) = match Placeholder::of(reply.await, self.ended) {
+                Ok(placeholder) => (Some(placeholder), held.is_item()),
                 Err(failed @ Reply::Failed { .. }) => {
                     missed.add(member, failed);
                     continue;
@@ -93,23 +96,23 @@ impl<'m> Asked<'m> {
                     None => continue,
                 },
             };
-            claimed.push(Claimed {
+            placed.push(Placed {
                 member,
-                claim,
+                placeholder,
                 had_item,
             });
         }
         if !changed.is_empty() {
             let again = ask(changed.into_iter(), request, cx);
-            claimed.extend(Box::pin(again.answered(request, missed, cx)).await);
+            placed.extend(Box::pin(again.answered(request, missed, cx)).await);
         }
-        claimed
+        placed
     }
 }
 
 /// Keeps only the servers that still answer. The others count as missed.
 pub(super) async fn confirm<'m>(
-    claimed: &mut Vec<Claimed<'m>>,
+    placed: &mut Vec<Placed<'m>>,
     request: &OwnedRequest,
     missed: &mut Missed<'m>,
     cx: &TaskContext,
@@ -117,7 +120,7 @@ pub(super) async fn confirm<'m>(
     let Some(read) = request.describe().map(Rc::new) else {
         return;
     };
-    let members = Vec::from_iter(claimed.iter().map(|claimed| claimed.member));
+    let members = Vec::from_iter(placed.iter().map(|placed| placed.member));
     for (reply, member) in ask_all(&members, &read, cx).into_iter().zip(members) {
         if let failed @ Reply::Failed {
             error: UpstreamError::Timeout | UpstreamError::Tko,
@@ -125,7 +128,7 @@ pub(super) async fn confirm<'m>(
         } = reply.await
         {
             missed.add(member, failed);
-            claimed.retain(|claimed| !claimed.member.is(member));
+            placed.retain(|placed| !placed.member.is(member));
         }
     }
 }
@@ -145,7 +148,7 @@ pub(super) async fn delete<'m>(
     Some(reply.kind() == Kind::Deleted)
 }
 
-/// Removes what another request has put in the place of a claim, unless it is the leader's value. That request may
+/// Removes what another request has put in the place of a placeholder, unless it is the leader's value. That request may
 /// come from an earlier release, which takes no leases, or its lease may have ended.
 ///
 /// A `leader` that has failed is `None`. Claims then stay, because they make other writes wait for a set.
@@ -172,7 +175,7 @@ pub(super) async fn remove_foreign<'m>(
     for _ in 0..REMOVALS_MAX {
         let here = member.ask(&read, cx).await;
         let cas = match (Held::of(&here), leader) {
-            (Ok(Held::Nothing), _) | (Ok(Held::Claim(_)), None) => return,
+            (Ok(Held::Nothing), _) | (Ok(Held::Placeholder(_)), None) => return,
             (Ok(Held::Item(_)) | Err(_), _) if is_leader => return,
             (Ok(Held::Item(cas)), Some(leader)) => {
                 let content = |reply: &Reply| reply.item().map(|item| (item.flags, item.data));
@@ -181,7 +184,7 @@ pub(super) async fn remove_foreign<'m>(
                 }
                 cas
             }
-            (Ok(Held::Claim(cas) | Held::Item(cas)), _) => cas,
+            (Ok(Held::Placeholder(cas) | Held::Item(cas)), _) => cas,
             (Ok(Held::Unknown) | Err(_), _) => break,
         };
         let Some(remove) = request.give_back(cas) else {
