@@ -734,7 +734,7 @@ SECTIONS {
 *(.text._ZN5tokio7runtime4task5state5State7ref_dec17h*)
 *(.text._ZN99_$LT$serde..private..de..content..SeqDeserializer$LT$E$GT$$u20$as$u20$serde_core..de..SeqAccess$GT$17next_element_seed17h*)
 *(.text._ZN87_$LT$serde..private..de..content..ContentVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_seq17h*)
-*(.text._ZN12invalidation5tasks11slow_copies46_$LT$impl$u20$invalidation..ledger..Ledger$GT$8ping_all28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*)
+*(.text._ZN12invalidation5tasks13slow_replicas46_$LT$impl$u20$invalidation..ledger..Ledger$GT$8ping_all28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*)
 *(.text._ZN4core3ptr97drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$serde_core..private..content..Content$GT$$GT$17h*)
 *(.text._ZN4core3ptr135drop_in_place$LT$invalidation..tasks..slow_copies..$LT$impl$u20$invalidation..ledger..Ledger$GT$..ping..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*)
 *(.text._ZN12invalidation7pending7conduct7Conduct4note17h*)

@@ -123,7 +123,7 @@ impl<'o> Prepared<'o> {
             advertise: options.advertise,
             admin_port: ADMIN_PORT,
             state: state.clone(),
-            copies: options.copies.into(),
+            replicas: options.copies.into(),
             security: Security {
                 authentication: options.auth_file.is_some(),
                 tls: options.tls_ca.is_some(),

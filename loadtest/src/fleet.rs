@@ -35,10 +35,10 @@ pub struct Fleet {
     pub on_node_down: OnNodeDown,
 }
 
-/// The nodes that hold each key in a pool with copies.
+/// The nodes that hold each key in a pool with replicas.
 #[derive(Debug)]
 pub struct Holders {
-    copies: usize,
+    replicas: usize,
     /// A flat list with `copies` node indexes per key. If all keys are on the same nodes, those are listed
     /// once.
     nodes: Vec<u16>,
@@ -46,8 +46,8 @@ pub struct Holders {
 
 impl Holders {
     pub fn of(&self, key: u32) -> impl Iterator<Item = usize> {
-        let first = key as usize * self.copies % self.nodes.len();
-        self.nodes[first..first + self.copies]
+        let first = key as usize * self.replicas % self.nodes.len();
+        self.nodes[first..first + self.replicas]
             .iter()
             .map(|node| usize::from(*node))
     }
@@ -127,7 +127,7 @@ impl Fleet {
         if self.replicated {
             let nodes: Vec<u16> = members.into_iter().map(short).collect();
             return Some(Holders {
-                copies: nodes.len(),
+                replicas: nodes.len(),
                 nodes,
             });
         }
@@ -143,7 +143,7 @@ impl Fleet {
             places
         });
         Some(Holders {
-            copies: self.copies.min(members.len()),
+            replicas: self.copies.min(members.len()),
             nodes: nodes.map(|place| short(members[place])).collect(),
         })
     }
@@ -164,7 +164,7 @@ impl Fleet {
         )
     }
 
-    /// Returns, for each key, the index of the node that its requests go to. A pool with copies looks like a
+    /// Returns, for each key, the index of the node that its requests go to. A pool with replicas looks like a
     /// single node to its clients.
     pub fn owners(&self, keys: &KeySpace) -> Result<Arc<[u16]>, PlacementError> {
         if self.replicas().is_some() {

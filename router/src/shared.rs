@@ -111,8 +111,8 @@ pub(crate) struct Progress {
     pub save_error: Option<String>,
     /// Warnings about the last change.
     pub notes: BTreeSet<String>,
-    /// The copies of each pool that has several, by pool name.
-    pub copies: BTreeMap<String, PoolCopies>,
+    /// The replicas of each pool that has several, by pool name.
+    pub replicas: BTreeMap<String, PoolReplicas>,
     /// The pools for which the file or command line lists other servers than those in force.
     pub unwritten: BTreeMap<String, admin_api::change::Unwritten>,
 }
@@ -136,11 +136,11 @@ pub(crate) struct MovedName {
     pub is_aborted: bool,
 }
 
-/// How many copies a pool should have of each key, and how many it has.
+/// How many replicas a pool should have of each key, and how many it has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PoolCopies {
+pub(crate) struct PoolReplicas {
     pub wanted: usize,
-    /// The lowest number of copies that any key has, counting only servers that answer and need no refill.
+    /// The lowest number of replicas that any key has, counting only servers that answer and need no refill.
     pub full: usize,
     /// The names of the servers that are being refilled.
     pub filling: Vec<String>,
@@ -173,7 +173,7 @@ impl Default for Progress {
             moved_names: Vec::new(),
             save_error: None,
             notes: BTreeSet::new(),
-            copies: BTreeMap::new(),
+            replicas: BTreeMap::new(),
             unwritten: BTreeMap::new(),
         }
     }

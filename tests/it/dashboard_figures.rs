@@ -109,7 +109,7 @@ fn rules() -> BTreeMap<String, String> {
 #[derive(Debug, Clone, Copy)]
 enum Wanted {
     Each(f64),
-    /// A server's share of the keys is random with copies.
+    /// A server's share of the keys is random with replicas.
     EachAbout(f64),
     Sum(f64),
     /// The routers add a few items and requests of their own.
@@ -140,13 +140,13 @@ fn sum_in_stats_of_servers(client: &mut Client, result: &str) -> f64 {
         .sum()
 }
 
-fn check(copies: usize) {
+fn check(replicas: usize) {
     use Wanted::{Each, EachAbout, Sum, SumAbout, SumAtLeast};
     if Command::new("prometheus").arg("--version").output().is_err() {
         return crate::skipped("the dashboards' figures", "no prometheus on PATH");
     }
     let nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
-    let (servers, number) = (server_list(&nodes), copies.to_string());
+    let (servers, number) = (server_list(&nodes), replicas.to_string());
     let args = ["--sharded", &servers, "--copies", &number];
     let router = Process::start(Program::Router, &args);
     until_well(&router);
@@ -164,16 +164,20 @@ fn check(copies: usize) {
             .count()
     };
     let (sets, items) = (keys.len() as f64, nodes.iter().map(held_by).sum::<usize>() as f64);
-    let (gets, requests, evictions) = (hits + misses, hits + misses + sets, sets * copies as f64 - items);
+    let (gets, requests, evictions) = (
+        hits + misses,
+        hits + misses + sets,
+        sets * replicas as f64 - items,
+    );
     assert!(evictions > 0.0);
 
-    let of_server = if copies == 1 {
+    let of_server = if replicas == 1 {
         Each(HIT_RATE)
     } else {
         EachAbout(HIT_RATE)
     };
     let at_servers = |count| {
-        if copies == 1 {
+        if replicas == 1 {
             SumAbout(count)
         } else {
             SumAtLeast(count)
@@ -188,7 +192,7 @@ fn check(copies: usize) {
             }
             "Evictions" => SumAbout(evictions),
             "Items removed and stored" if query.contains("items_stored_total") => {
-                SumAbout(sets * copies as f64)
+                SumAbout(sets * replicas as f64)
             }
             "Items" => SumAbout(items),
             // A node also counts the gets of the routers themselves.
@@ -265,7 +269,7 @@ fn check(copies: usize) {
         "{found} of {hits}"
     );
     assert_eq!(scrape::sum(&metrics, "router_pool_gets_total", &[]), gets);
-    assert!(copies > 1 || sum_in_stats_of_servers(&mut client, "notfound:") == misses);
+    assert!(replicas > 1 || sum_in_stats_of_servers(&mut client, "notfound:") == misses);
 
     let number = |of: &Value, name: &str| of[name].as_f64().unwrap_or_else(|| panic!("{name} in {of}"));
     let page: Value = serde_json::from_str(&scrape::get(router.admin(), "/status").1).expect("JSON");
@@ -298,7 +302,7 @@ fn all_figures_of_a_sharded_pool_agree_with_its_client() {
 
 #[test]
 #[ignore = "slow"]
-fn all_figures_of_a_pool_with_copies_agree_with_its_client() {
+fn all_figures_of_a_pool_with_replicas_agree_with_its_client() {
     check(2);
 }
 
@@ -337,16 +341,23 @@ fn each_key_of_a_multiget_that_times_out_is_a_failed_request_and_a_miss_of_its_p
 
 #[test]
 fn a_pool_keeps_its_hit_rate_while_keys_move_and_after_a_server_is_lost() {
-    for copies in ["1", "2"] {
+    for replicas in ["1", "2"] {
         let mut nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
         let servers = server_list(&nodes);
-        let args = ["--sharded", &servers, "--copies", copies, "--migration-rate", "1"];
+        let args = [
+            "--sharded",
+            &servers,
+            "--copies",
+            replicas,
+            "--migration-rate",
+            "1",
+        ];
         let router = Process::start(Program::Router, &args);
         until_well(&router);
         let mut client = Client::connect(router.addr());
         let keys = Vec::from_iter((0..GROUPS).map(stored));
         keys.iter().for_each(|key| client.set(key, "v"));
-        if copies == "1" {
+        if replicas == "1" {
             // The change goes on after the command has given up.
             hearth(&router, "remove n2 --yes --within 1s");
             eventually(TIMEOUT, "keys move", || {
@@ -363,8 +374,8 @@ fn a_pool_keeps_its_hit_rate_while_keys_move_and_after_a_server_is_lost() {
         let metrics = scrape::metrics(router.admin());
         let figures =
             ["router_pool_hits_total", "router_pool_gets_total"].map(|name| scrape::sum(&metrics, name, &[]));
-        assert_eq!(figures, [GROUPS as f64, asked.len() as f64], "{copies} copies");
-        if copies == "2" {
+        assert_eq!(figures, [GROUPS as f64, asked.len() as f64], "{replicas} copies");
+        if replicas == "2" {
             // The other servers count no misses for the lost server's keys, so they must not count their hits.
             let found = sum_in_stats_of_servers(&mut client, "found:");
             let lacked = sum_in_stats_of_servers(&mut client, "notfound:");

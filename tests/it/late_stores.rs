@@ -24,10 +24,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(program: Program, copies: usize, route: &Value, flags: &[&str]) -> Self {
+    fn start(program: Program, replicas: usize, route: &Value, flags: &[&str]) -> Self {
         let servers = [(); 2].map(|()| Process::start(program, &["-m", "64", "-t", "1"]));
         let addresses = servers.each_ref().map(|server| server.addr().to_string());
-        let config = json!({"pools": {"main": {"servers": addresses, "copies": copies}}, "route": route});
+        let config = json!({"pools": {"main": {"servers": addresses, "copies": replicas}}, "route": route});
         let directory = TempDir::new().expect("a scratch folder");
         let path = |name: &str| directory.path().join(name).display().to_string();
         // Without the repeat, only a marker can stop a store after a TRUNCATE.
@@ -81,7 +81,7 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
     let pool = json!("PoolRoute|main");
     let renamed = json!({"type": "ModifyKeyRoute", "target": pool, "ensure_key_prefix": "app:"});
     let near = json!({"type": "NearCacheRoute", "target": pool, "ttl_ms": 1});
-    for (program, copies, route, flag) in [
+    for (program, replicas, route, flag) in [
         (Program::CacheNode, 1, &pool, None),
         (Program::Memcached, 1, &renamed, None),
         // With a lease, a router stops reading when a busy machine has paused it.
@@ -90,7 +90,7 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
         (Program::CacheNode, 1, &near, Some("--protect-database=miss")),
     ] {
         let flags: Vec<&str> = flag.into_iter().collect();
-        let cluster = Cluster::start(program, copies, route, &flags);
+        let cluster = Cluster::start(program, replicas, route, &flags);
         let [mut first, mut second] = cluster.clients();
         first.set("user:hit", "x");
         let long = "x".repeat(230);
@@ -109,7 +109,7 @@ fn a_store_that_may_answer_a_miss_from_before_the_change_is_dropped() {
             (&long, "get K", "END", "set K 0 0 3", "STORED"),
         ] {
             let key = format!("user:{id}");
-            let what = format!("{program:?}, {copies} copies, {route}: {get}, {store}");
+            let what = format!("{program:?}, {replicas} copies, {route}: {get}, {store}");
             second.exchange(format!("{}\r\n", get.replace('K', &key)), format!("{miss}\r\n"));
             cluster.change(Some(id));
             assert_eq!(

@@ -206,7 +206,7 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
 
 #[test]
 #[ignore = "slow"]
-fn a_recording_of_a_pool_with_copies_has_each_request_once_and_knows_the_copies() {
+fn a_recording_of_a_pool_with_replicas_has_each_request_once_and_knows_the_replicas() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let (list, directory) = (
         tests::cluster::server_list(&servers),

@@ -217,7 +217,7 @@ fn a_flush_and_a_cold_change_cost_hits_and_a_warm_change_costs_none() {
 }
 
 #[test]
-fn with_copies_a_delete_through_another_router_is_found_and_each_miss_counts_once() {
+fn with_replicas_a_delete_through_another_router_is_found_and_each_miss_counts_once() {
     let servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let routers = [(); 2].map(|()| router(&servers, &["--copies", "2"]));
     let (_, mut misses) = (Misses::at(&routers[0]), Misses::at(&routers[1]));
@@ -282,7 +282,7 @@ fn stores_without_effect_count_as_none_and_are_named() {
 
 #[test]
 #[ignore = "slow"]
-fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_copies() {
+fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas() {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let directory = tempfile::tempdir().expect("a folder");
     let state = ["--state", directory.path().to_str().expect("a plain path")];

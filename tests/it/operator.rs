@@ -375,7 +375,7 @@ fn a_prefix_beyond_the_routers_own_keys_is_refused() {
 }
 
 #[test]
-fn a_key_is_deleted_at_all_its_copies_with_the_token_and_no_other_key_is() {
+fn a_key_is_deleted_at_all_its_replicas_with_the_token_and_no_other_key_is() {
     let directory = tempfile::tempdir().expect("a folder");
     let token = directory.path().join("token").display().to_string();
     std::fs::write(&token, "0123456789abcdef0123456789abcdef").expect("a file");

@@ -222,10 +222,10 @@ fn keys_are_renamed_split_and_limited() {
             client.get(&format!("p{key}")),
             Some(format!("{key} again").into_bytes())
         );
-        let copies = (0..3)
+        let replicas = (0..3)
             .filter(|index| house.node(*index).get(&format!("p{key}")).is_some())
             .count();
-        assert_eq!(copies, 1, "p{key} is on one server");
+        assert_eq!(replicas, 1, "p{key} is on one server");
     }
 }
 
@@ -365,21 +365,21 @@ fn a_near_cache_holds_no_more_than_its_bytes() {
 }
 
 #[test]
-fn a_hot_shard_has_copies_and_a_delete_reaches_all() {
+fn a_hot_shard_has_replicas_and_a_delete_reaches_all() {
     let house = House::with(r#"{"type": "PoolRoute", "pool": "A", "shard_splits": {"1": 3}}"#);
     let mut client = house.client();
     let mut node = house.node(0);
-    let copies = ["p:1:k", "p:1aa:k", "p:1ba:k"];
+    let replicas = ["p:1:k", "p:1aa:k", "p:1ba:k"];
     client.set("p:1:k", "v");
     assert_eq!(client.get("p:1:k"), Some(b"v".to_vec()));
-    let stored = copies.iter().filter(|copy| node.get(copy).is_some()).count();
+    let stored = replicas.iter().filter(|copy| node.get(copy).is_some()).count();
     assert_eq!(stored, 1, "this router has one of the copies");
-    for copy in copies {
+    for copy in replicas {
         node.set(copy, "of another router");
     }
     client.send("delete p:1:k\r\n");
     client.expect("DELETED\r\n");
-    for copy in copies {
+    for copy in replicas {
         assert_eq!(node.get(copy), None, "{copy}");
     }
 }

@@ -103,11 +103,11 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
 #[test]
 #[ignore = "slow"]
 fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster() {
-    for copies in [1, 2] {
+    for replicas in [1, 2] {
         let (mut servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
         let state = directory.path().join("state");
         let start = |listed: Vec<String>| {
-            let pool = serde_json::json!({"servers": listed, "hash": "rendezvous", "copies": copies});
+            let pool = serde_json::json!({"servers": listed, "hash": "rendezvous", "copies": replicas});
             let config = serde_json::json!({"pools": {"A": pool}, "route": "PoolRoute|A"});
             let state = state.to_str().expect("a plain path");
             let args = ["--coordinator", "own", "--state", state, "--server-timeout", "8s"];
@@ -133,9 +133,9 @@ fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster
         assert_eq!(
             count(&mut Client::connect(router.addr()), "key-"),
             KEYS,
-            "{copies}"
+            "{replicas}"
         );
-        if copies == 2 {
+        if replicas == 2 {
             servers[2].kill();
             servers[2] = Process::restart_node(servers[2].addr());
             eventually(TIMEOUT, "the restarted server is refilled", || {

@@ -32,7 +32,7 @@ fn loses_nothing(script: &str, args: &[&str], probe: &mut Command) {
 
 #[test]
 #[ignore = "needs client libraries"]
-fn dalli_keeps_all_logins_in_a_pool_with_copies() {
+fn dalli_keeps_all_logins_in_a_pool_with_replicas() {
     loses_nothing(
         "stalls",
         &["--only-hearth", "dalli"],

@@ -59,7 +59,7 @@ fn replay(file: &str, against: Against) {
         subjects.push(Subject::Copies);
         crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
     }
-    // A flush starts a refill, whose claims and reads can show in replies for a moment. So a pool with copies is
+    // A flush starts a refill, whose claims and reads can show in replies for a moment. So a pool with replicas is
     // emptied key by key, and the cases that flush come last.
     let has_copies = subjects.contains(&Subject::Copies);
     cases.sort_by_key(|case| case.words().contains(&b"flush_all"[..]));

@@ -100,7 +100,7 @@ fn keys_in_use_move_and_the_change_ends_by_itself() {
 
 #[test]
 #[ignore = "needs memcached"]
-fn keys_in_use_also_move_in_a_pool_with_copies() {
+fn keys_in_use_also_move_in_a_pool_with_replicas() {
     if crate::lacks("memcached") {
         return;
     }

@@ -250,8 +250,8 @@ fn costs_no_hits(program: Program) {
         "{worst} of {WINDOW} requests missed what was there"
     );
     let metrics = scrape::metrics(router.admin());
-    let copies = scrape::sum(&metrics, "router_copies_total", &["outcome=\"stored\""]);
-    assert!(copies > KEYS as f64 / 2.0, "{copies} copies");
+    let replicas = scrape::sum(&metrics, "router_copies_total", &["outcome=\"stored\""]);
+    assert!(replicas > KEYS as f64 / 2.0, "{replicas} copies");
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Connects to a server behind a router. Gets then miss the placeholders of copies that run in the background.
+    /// Connects to a server behind a router. Gets then miss the placeholders of replicas that run in the background.
     #[track_caller]
     pub fn behind_router(addr: SocketAddr) -> Self {
         Self {

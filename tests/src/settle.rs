@@ -36,13 +36,13 @@ fn is_ready(router: &Process) -> Result<(), String> {
 fn has_no_change(router: &Process) -> Result<(), String> {
     let change = json(router, "/change?edits")?;
     let cluster = &change["cluster"];
-    let mut copies = change["copies"].as_object().into_iter().flatten();
+    let mut replicas = change["copies"].as_object().into_iter().flatten();
     let is_over = change["phase"] == "steady"
         && change["loading"] != true
         && [&change["delays"], &cluster["wanted"], &cluster["trouble"]]
             .into_iter()
             .all(is_empty)
-        && copies.all(|(_, pool)| is_empty(&pool["filling"]));
+        && replicas.all(|(_, pool)| is_empty(&pool["filling"]));
     is_over.then_some(()).ok_or_else(|| change.to_string())
 }
 

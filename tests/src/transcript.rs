@@ -65,7 +65,7 @@ pub enum Subject {
     CacheNode,
     /// The server under test is a router, whatever is behind it.
     Router,
-    /// The server under test is a router that keeps several copies of each key.
+    /// The server under test is a router that keeps several replicas of each key.
     Copies,
     /// The server under test is stock memcached of any version, directly or behind a router.
     Memcached,

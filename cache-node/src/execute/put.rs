@@ -130,7 +130,7 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
     cx.sample(lookup, Touch::Put);
     match outcome.found {
         _ if outcome.status != Status::Done => {}
-        // A router's placeholder is no value. It takes the place of one when a key with copies is deleted.
+        // A router's placeholder is no value. It takes the place of one when a key with replicas is deleted.
         found if request.flags == protocol::CLAIM_FLAGS => {
             if found.is_some_and(|found| found.len > 0) {
                 cx.node.miss_reasons.deleted(request.key, cx.at, true);

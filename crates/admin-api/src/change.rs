@@ -202,7 +202,7 @@ pub enum Trouble {
     Coordinator,
 }
 
-/// How many copies a pool should have of each key, and how many it has.
+/// How many replicas a pool should have of each key, and how many it has.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -74,7 +74,7 @@ pub enum Change {
 pub struct Layout {
     pub machines: usize,
     pub memory: f64,
-    pub copies: usize,
+    pub replicas: usize,
 }
 
 impl Change {
@@ -92,22 +92,22 @@ impl Change {
 
     /// The layout that this change gives a pool of `machines` and `copies`. `None` if there is no such layout.
     #[must_use]
-    pub fn layout(self, machines: usize, copies: usize) -> Option<Layout> {
+    pub fn layout(self, machines: usize, replicas: usize) -> Option<Layout> {
         let fewer = machines.checked_sub(1)?;
-        let (machines, memory, copies) = match self {
-            Self::Now | Self::MachineDown => (machines, 1.0, copies),
-            Self::MachineFewer => (fewer, 1.0, copies.min(fewer)),
-            Self::MachineMore => (machines + 1, 1.0, copies),
-            Self::HalfTheMemory => (machines, 0.5, copies),
-            Self::TwiceTheMemory => (machines, 2.0, copies),
-            Self::ReplicaFewer => (machines, 1.0, copies.checked_sub(1)?),
-            Self::ReplicaMore => (machines, 1.0, copies + 1),
+        let (machines, memory, replicas) = match self {
+            Self::Now | Self::MachineDown => (machines, 1.0, replicas),
+            Self::MachineFewer => (fewer, 1.0, replicas.min(fewer)),
+            Self::MachineMore => (machines + 1, 1.0, replicas),
+            Self::HalfTheMemory => (machines, 0.5, replicas),
+            Self::TwiceTheMemory => (machines, 2.0, replicas),
+            Self::ReplicaFewer => (machines, 1.0, replicas.checked_sub(1)?),
+            Self::ReplicaMore => (machines, 1.0, replicas + 1),
             Self::Other => return None,
         };
-        (1..=machines).contains(&copies).then_some(Layout {
+        (1..=machines).contains(&replicas).then_some(Layout {
             machines,
             memory,
-            copies,
+            replicas,
         })
     }
 }

@@ -28,7 +28,7 @@ pub struct Pending {
     pub stuck: bool,
     /// The server's answer, if it runs and keeps refusing the deletes.
     pub refusal: Option<String>,
-    /// Whether the server is so slow or unsteady that the router uses only the other copies.
+    /// Whether the server is so slow or unsteady that the router uses only the other replicas.
     pub set_aside: bool,
     #[serde(flatten)]
     pub more: crate::More,

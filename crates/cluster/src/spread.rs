@@ -1,10 +1,10 @@
-//! How many copies a pool keeps of each key, and in which zones its servers are.
+//! How many replicas a pool keeps of each key, and in which zones its servers are.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The copies and zones of a pool.
+/// The replicas and zones of a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spread {
     /// How many servers hold each key. A replicated pool ignores it.

@@ -14,7 +14,7 @@ use crate::decision::{Cleaning, Items, Outcome};
 use crate::observed::Move;
 use crate::round::Round;
 use crate::vetting::{self, Probes};
-use crate::{cleaning, copies, desired_state};
+use crate::{cleaning, desired_state, replicas};
 
 /// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
@@ -211,7 +211,7 @@ fn prepare(
         }
         *cleaner = cleaner.cleaned(&server.address);
     }
-    let is_understood = !has_copies(record, desired) || copies::are_understood(round);
+    let is_understood = !has_copies(record, desired) || replicas::are_understood(round);
     if !(may_begin(round, pool, record) && are_clean && is_understood) {
         return None;
     }
@@ -316,10 +316,10 @@ fn fence(round: &Round<'_>, record: &PoolRecord, desired: &DesiredState, probes:
         old_hash: (ring.hash != record.hash).then(|| record.hash.clone()),
         spread: desired.spread_after(record),
         old_spread: record.spread.clone(),
-        // Record the configured number of copies as handled now, so that the change does not start again if
+        // Record the configured number of replicas as handled now, so that the change does not start again if
         // an operator aborts it.
         configured_copies: match desired.from == desired_state::CONFIGURATION {
-            true => Some(desired.spread_after(record).copies).filter(|copies| *copies > 1),
+            true => Some(desired.spread_after(record).copies).filter(|replicas| *replicas > 1),
             false => record.configured_copies,
         },
         silent: old.filter(|address| probes.is_silent(address)).collect(),

@@ -8,15 +8,15 @@ use coordination::records::internal::Cause;
 use coordination::records::internal::SCATTERED;
 use coordination::records::{DesiredState, PoolRecord, Seen};
 
-use crate::copies::{self, Copies};
 use crate::decision::{Job, Outcome};
+use crate::replicas::{self, Copies};
 use crate::round::Round;
 use crate::{cleaning, vetting};
 
 /// Maximum number of times that a server list change is aborted because requests in flight did not finish.
 ///
 /// After that, a pool with one copy of each key changes without copying items, and so need not wait for those
-/// requests. A pool with several copies waits for them.
+/// requests. A pool with several replicas waits for them.
 pub(crate) const FENCES_MAX: u32 = 3;
 /// The delay before a failed copy of items to their new servers is retried.
 const COPY_REST: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ enum Copied {
 }
 
 /// Takes the next step of a server list change in progress. `is_watched` says whether the pool's record is up
-/// to date on which servers hold all their copies.
+/// to date on which servers hold all their replicas.
 pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, is_watched: bool) {
     let (record, view) = (&seen.record, round.view);
     let desired = view.wants.get(pool).map(|desired| &desired.record);
@@ -73,7 +73,7 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, 
     };
     let is_patient = record.has_copies() && record.withdrawn >= FENCES_MAX;
     let progress = Progress {
-        // A pool with several copies also waits for requests in flight. One of them could leave a stale value
+        // A pool with several replicas also waits for requests in flight. One of them could leave a stale value
         // that a read then copies to the key's new server.
         heard: are_listed && view.is_heard(seen.revision) && (confirmed || !record.has_copies()),
         confirmed,
@@ -87,7 +87,7 @@ pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, 
         round.has_come(began + FENCE_MAX);
     }
     let Some(next) = record.next(&progress) else {
-        // In a pool with copies, gets move items only if every router knows that they must.
+        // In a pool with replicas, gets move items only if every router knows that they must.
         let is_on_demand = |old: &Server| round.copies_on_demand(pool, &old.address);
         let is_news = record.phase == Phase::Pull && record.has_copies() && !record.copies_on_demand();
         if is_news && record.old.iter().any(is_on_demand) {
@@ -138,7 +138,7 @@ fn enter(
             next.ring.unclean.extend(joining);
         }
         if seen.record.has_copies() {
-            // Drop the pool's earlier server lists. With several copies per key, they do not show which keys
+            // Drop the pool's earlier server lists. With several replicas per key, they do not show which keys
             // a server held.
             next.ring.former = None;
         }
@@ -165,10 +165,10 @@ fn copy(
 ) -> Copied {
     let timer = |what: &str| format!("{what}/{pool}/{}", record.epoch);
     let is_needed = leaving_with_the_only_copy(record);
-    let targets = copies::targets(record);
+    let targets = replicas::targets(record);
     // Items that are safe now must not come to depend on servers that are down.
     let is_stranded =
-        had_copies(record) && Copies::of(record, |_| true).full > 0 && !survives(record, &targets.silent);
+        had_replicas(record) && Copies::of(record, |_| true).full > 0 && !survives(record, &targets.silent);
     let may_give_up = is_needed.is_empty() && !is_stranded;
     let is_late = round.has_lasted(timer("pull"), round.settings.copy_timeout) && may_give_up;
     if is_late || desired.is_some_and(|desired| desired.cold) || record.hash == SCATTERED {
@@ -247,7 +247,7 @@ fn copy(
             "some keys would lose their only in-sync replica, because their new servers do not answer. {GO_ON_COLD}"
         ));
         Copied::NotYet
-    } else if !is_busy && copies::are_enough(record, &record.old, &done) {
+    } else if !is_busy && replicas::are_enough(record, &record.old, &done) {
         Copied::All
     } else if is_over && yields {
         cut_short(record)
@@ -261,7 +261,7 @@ fn copy(
 /// The result of copying that ends early. It loses nothing if the servers that stay hold a full copy.
 fn cut_short(record: &PoolRecord) -> Copied {
     let staying = addresses(&record.new);
-    match had_copies(record) && Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
+    match had_replicas(record) && Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
         true => Copied::Partly,
         false => Copied::CutShort,
     }
@@ -274,8 +274,8 @@ fn has_moved(record: &PoolRecord, address: &str) -> bool {
         && names.any(|old| record.new.iter().any(|new| new.name == old.name))
 }
 
-/// Whether the pool kept several copies of each key before the change.
-fn had_copies(record: &PoolRecord) -> bool {
+/// Whether the pool kept several replicas of each key before the change.
+fn had_replicas(record: &PoolRecord) -> bool {
     record.is_replicated() || record.old_spread.copies > 1
 }
 
@@ -283,13 +283,13 @@ fn had_copies(record: &PoolRecord) -> bool {
 /// Empty for a pool with one copy per key.
 fn leaving_with_the_only_copy(record: &PoolRecord) -> BTreeSet<String> {
     let staying = addresses(&record.new);
-    if !had_copies(record) || Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
+    if !had_replicas(record) || Copies::of(record, |server| staying.contains(&server.address)).full > 0 {
         return BTreeSet::new();
     }
     let leaving = &addresses(&record.old) - &staying;
     let full = leaving
         .into_iter()
-        .filter(|address| copies::is_full(record, address));
+        .filter(|address| replicas::is_full(record, address));
     full.collect()
 }
 

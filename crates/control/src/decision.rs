@@ -67,7 +67,7 @@ pub enum Job {
         source: String,
         targets: Targets,
     },
-    /// Poll a server of a pool with several copies per key, until it restarts, is flushed, goes down or comes
+    /// Poll a server of a pool with several replicas per key, until it restarts, is flushed, goes down or comes
     /// back.
     Watch {
         pool: String,
@@ -100,7 +100,7 @@ impl Job {
 }
 
 /// The destination servers, by address, that need special handling when items are copied in a pool with
-/// several copies per key.
+/// several replicas per key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Targets {
     /// The servers being refilled. They get all their keys, not only those that move. If one restarts, its

@@ -7,8 +7,8 @@ use cluster::transition::{Phase, Server, addresses};
 use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::change::{differs, has_copies};
-use crate::copies;
 use crate::decision::Action;
+use crate::replicas;
 use crate::round::Round;
 
 /// If a server list request waited longer than this to be stored, its timestamp decides whether another
@@ -21,7 +21,7 @@ const EDITS_MAX: usize = 8;
 pub const LEAVE_MAX: Duration = Duration::from_secs(30);
 
 /// The origin recorded for a change that was requested because all routers' configurations have a new number
-/// of copies.
+/// of replicas.
 pub(crate) const CONFIGURATION: &str = "configuration";
 /// The origin of a list that only takes out a server which has asked to leave.
 pub const LEAVE: &str = "POST /servers/leave";
@@ -37,11 +37,11 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let Some((pool, desired)) = round.seen.wants.first_key_value() else {
         return;
     };
-    // Hold back a change to a pool with several copies while routers of an earlier release run. Such a leader
+    // Hold back a change to a pool with several replicas while routers of an earlier release run. Such a leader
     // would start the change, but those routers would not follow it.
     let record = round.view.rings.get(pool).map(|ring| &ring.record);
-    let moves_copies = record.is_some_and(|record| has_copies(record, desired) && differs(desired, record));
-    if moves_copies && !copies::are_understood(round) {
+    let moves_replicas = record.is_some_and(|record| has_copies(record, desired) && differs(desired, record));
+    if moves_replicas && !replicas::are_understood(round) {
         return;
     }
     let stored = round.view.wants.get(pool);
@@ -203,9 +203,9 @@ pub(crate) fn discover(round: &mut Round<'_>) {
             && stored.is_none()
             && ring.record.spread.zones.is_empty()
             && !pool.spread.zones.is_empty()
-            && copies::are_all_current(round);
+            && replicas::are_all_current(round);
         let is_news = view.found(name) == Some(&found) && !is_known && !is_early;
-        if lacks_zones || is_news && (!ring.record.has_copies() || copies::are_understood(round)) {
+        if lacks_zones || is_news && (!ring.record.has_copies() || replicas::are_understood(round)) {
             let wanted = stored.and_then(|stored| stored.record.spread.as_ref());
             let desired = DesiredState {
                 spread: Some(Spread {
@@ -225,9 +225,9 @@ pub(crate) fn discover(round: &mut Round<'_>) {
     }
 }
 
-/// Requests a new number of copies per key once every router's configuration has it. It does so only once, so
+/// Requests a new number of replicas per key once every router's configuration has it. It does so only once, so
 /// a number that an operator requests later stays in effect.
-pub(crate) fn follow_configured_copies(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
+pub(crate) fn follow_configured_replicas(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     let (view, record) = (round.view, &seen.record);
     let Some(own) = round
         .seen

@@ -30,7 +30,7 @@ mod predecessors;
 mod round;
 pub mod serving;
 
-mod copies;
+mod replicas;
 
 mod cleaning;
 mod vetting;
@@ -50,13 +50,13 @@ mod member;
 mod tests;
 
 pub use change::differs;
-pub use copies::Copies;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use deployment::Mode;
 pub use member::{LEAVE_MAX, next, next_with_machines};
 #[doc(hidden)]
 pub use observed::Settings as Terms;
 pub use observed::{Expected, Move, Observed, Offer, Pool, Settings};
+pub use replicas::Copies;
 pub use round::Timers;
 
 /// Items that only cross the crates of Hearth. They promise nothing.

@@ -17,7 +17,7 @@ use crate::decision::{Action, Decision};
 pub use crate::desired_state::LEAVE_MAX;
 use crate::observed::{Announced, Expected, Observed, Settings};
 use crate::round::{Round, Timers};
-use crate::{begin, change, cleaning, copies, desired_state, routes};
+use crate::{begin, change, cleaning, desired_state, replicas, routes};
 
 /// Decides what the router does next. Without a live coordinator session, it only deletes the stale items that
 /// it tracks itself.
@@ -111,7 +111,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
             round.act(Action::Distrust(distrust(round)));
         }
         desired_state::submit(round);
-        copies::mend(round);
+        replicas::mend(round);
     }
     let before = round.decision.action.take();
     if may_change_servers {
@@ -195,7 +195,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
     let (seen, announced) = (round.seen, round.announced);
     let pools = || seen.pools.iter();
     let discovered = pools().filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
-    let copies = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
+    let replicas = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     RouterState {
         name: round.settings.name.clone(),
         level: FeatureLevel::CURRENT,
@@ -205,7 +205,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
         on_partition: round.settings.on_partition,
         routes: (!seen.routes.shape.0.is_empty()).then(|| seen.routes.clone()),
         addresses: round.settings.addresses,
-        copies: copies.collect(),
+        replicas: replicas.collect(),
         discovered: discovered.collect(),
         machines: announced.machines.clone(),
         waits: Vec::new(),
@@ -320,15 +320,15 @@ fn lead(round: &mut Round<'_>) {
 fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     desired_state::drop_late(round, pool, &seen.record);
     let has_copies = seen.record.has_copies() && round.seen.pools.contains_key(pool);
-    let is_watched = has_copies && copies::are_all_current(round) && copies::watch(round, pool, seen);
+    let is_watched = has_copies && replicas::are_all_current(round) && replicas::watch(round, pool, seen);
     if seen.record.phase != Phase::Steady {
         return change::go_on(round, pool, seen, is_watched || !has_copies);
     }
     if !round.deployment.configuration_is_desired_state {
-        desired_state::follow_configured_copies(round, pool, seen);
+        desired_state::follow_configured_replicas(round, pool, seen);
     }
     if is_watched {
-        copies::refill(round, pool, seen);
+        replicas::refill(round, pool, seen);
     }
     begin::steady(round, pool, seen);
 }

@@ -69,9 +69,9 @@ impl Pool {
         }
     }
 
-    /// The pool's configured number of copies per key, or `None` if it is 1.
+    /// The pool's configured number of replicas per key, or `None` if it is 1.
     pub fn several_copies(&self) -> Option<usize> {
-        Some(self.spread.copies).filter(|copies| *copies > 1)
+        Some(self.spread.copies).filter(|replicas| *replicas > 1)
     }
 
     /// A fingerprint of the server list, if it comes from discovery.

@@ -54,7 +54,7 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         }
         return;
     }
-    // Routers that disagree about a key's copies would leave old values for good, so `force` does not allow that.
+    // Routers that disagree about a key's replicas would leave old values for good, so `force` does not allow that.
     let is_free = offer.force && !offer.changes_copies || host::without(host::Rule::RoutesSwitchTogether);
     let is_simple = group.len() == 1 && !round.has_unlisted_router() && !offer.changes_copies;
     // A router that has yet to follow the last switch belongs to this group, but still shows its former routes.

@@ -35,7 +35,7 @@ impl Run {
     }
 }
 
-/// One server of a pool with copies, as the leading router saw it last.
+/// One server of a pool with replicas, as the leading router saw it last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
     pub run: Run,

@@ -403,7 +403,7 @@ impl Flash {
             read_errors: of(&counters.read_errors),
             damaged: of(&counters.damaged),
             reads_late: of(&counters.reads_late),
-            copies: totals.copies,
+            copies: totals.replicas,
             live_bytes: totals.live_units * UNIT_BYTES as u64,
             index_bytes: index_bytes + log.segments.memory_bytes(),
             rescued: of(&counters.rescued),

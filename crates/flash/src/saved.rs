@@ -147,13 +147,13 @@ fn encode_slots(slots: &[Slot]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for slot in slots {
         bytes.extend_from_slice(&slot.number.to_le_bytes());
-        let copies = u32::try_from(slot.copies.len()).unwrap_or(u32::MAX);
+        let replicas = u32::try_from(slot.replicas.len()).unwrap_or(u32::MAX);
         bytes.extend(
-            [slot.last_expiry, slot.half_expiry, copies]
+            [slot.last_expiry, slot.half_expiry, replicas]
                 .map(u32::to_le_bytes)
                 .as_flattened(),
         );
-        bytes.extend(slot.copies.iter().flat_map(|offset| offset.to_le_bytes()));
+        bytes.extend(slot.replicas.iter().flat_map(|offset| offset.to_le_bytes()));
     }
     seal(&mut bytes);
     bytes
@@ -164,8 +164,8 @@ fn decode_slots(mut bytes: &[u8]) -> Option<Vec<Slot>> {
     while let Some((fixed, rest)) = bytes.split_first_chunk::<20>() {
         let mut numbers = fours(&fixed[8..]);
         let (last_expiry, half_expiry) = (numbers.next()?, numbers.next()?);
-        let (copies, rest) = rest.split_at_checked(numbers.next()? as usize * size_of::<u16>())?;
-        let copies = copies
+        let (replicas, rest) = rest.split_at_checked(numbers.next()? as usize * size_of::<u16>())?;
+        let replicas = replicas
             .as_chunks::<2>()
             .0
             .iter()
@@ -174,7 +174,7 @@ fn decode_slots(mut bytes: &[u8]) -> Option<Vec<Slot>> {
             eights(fixed).next()?,
             last_expiry,
             half_expiry,
-            copies.collect(),
+            replicas.collect(),
         ));
         bytes = rest;
     }

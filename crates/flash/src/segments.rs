@@ -29,7 +29,7 @@ pub(crate) struct Slot {
     pub(crate) last_expiry: u32,
     pub(crate) half_expiry: u32,
     /// The sorted offsets in this segment of the records whose items the cache also holds in RAM.
-    pub(crate) copies: Vec<u16>,
+    pub(crate) replicas: Vec<u16>,
     items: u32,
     live_units: u64,
     /// The live record that begins in an earlier segment and extends into this one, if any.
@@ -37,12 +37,12 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub(crate) fn new(number: u64, last_expiry: u32, half_expiry: u32, copies: Vec<u16>) -> Self {
+    pub(crate) fn new(number: u64, last_expiry: u32, half_expiry: u32, replicas: Vec<u16>) -> Self {
         Self {
             number,
             last_expiry,
             half_expiry,
-            copies,
+            replicas,
             ..Self::default()
         }
     }
@@ -58,7 +58,7 @@ impl Slot {
 pub(crate) struct Totals {
     pub(crate) items: u64,
     pub(crate) live_units: u64,
-    pub(crate) copies: u64,
+    pub(crate) replicas: u64,
     /// The number of live items that were evicted from flash to make room.
     pub(crate) dropped: u64,
     /// The number of segments evicted with live items. `reclaimed` counts those freed without losing an item.
@@ -103,7 +103,7 @@ impl Segments {
         for (at, slot) in (0..).zip(&mut slots) {
             if numbers.contains(&slot.number) {
                 by_number[usize::try_from(slot.number - first).unwrap_or(0)] = at;
-                totals.copies += slot.copies.len() as u64;
+                totals.replicas += slot.replicas.len() as u64;
             } else {
                 *slot = Slot::default();
                 free.push_back(at);
@@ -130,7 +130,7 @@ impl Segments {
     pub(crate) fn memory_bytes(&self) -> u64 {
         let tables =
             size_of_val(&self.slots[..]) + (self.by_number.len() + self.free.len()) * size_of::<u32>();
-        tables as u64 + self.totals.copies * size_of::<u16>() as u64
+        tables as u64 + self.totals.replicas * size_of::<u16>() as u64
     }
 
     /// The number of the oldest segment.
@@ -200,7 +200,7 @@ impl Segments {
         let slot = &mut self.slots[at];
         self.totals.items -= u64::from(std::mem::take(&mut slot.items));
         self.totals.live_units -= std::mem::take(&mut slot.live_units);
-        self.totals.copies -= std::mem::take(&mut slot.copies).len() as u64;
+        self.totals.replicas -= std::mem::take(&mut slot.replicas).len() as u64;
         let spill = self.get_mut(number + 1).and_then(|next| next.spill);
         if let Some(place) = spill.filter(|place| place.position / SEGMENT_UNITS == number) {
             self.end_spill(place);
@@ -257,14 +257,14 @@ impl Segments {
         let Some(slot) = self.get_mut(place.position / SEGMENT_UNITS) else {
             return false;
         };
-        match (slot.copies.binary_search(&offset_of(place)), whereabouts) {
+        match (slot.replicas.binary_search(&offset_of(place)), whereabouts) {
             (Err(at), Whereabouts::MemoryToo) => {
-                slot.copies.insert(at, offset_of(place));
-                self.totals.copies += 1;
+                slot.replicas.insert(at, offset_of(place));
+                self.totals.replicas += 1;
             }
             (Ok(at), Whereabouts::FlashOnly) => {
-                slot.copies.remove(at);
-                self.totals.copies -= 1;
+                slot.replicas.remove(at);
+                self.totals.replicas -= 1;
             }
             _unchanged => return false,
         }
@@ -272,8 +272,8 @@ impl Segments {
     }
 
     pub(crate) fn unmark_all(&mut self) {
-        self.slots.iter_mut().for_each(|slot| slot.copies = Vec::new());
-        self.totals.copies = 0;
+        self.slots.iter_mut().for_each(|slot| slot.replicas = Vec::new());
+        self.totals.replicas = 0;
     }
 
     /// Scans the next `count` slots for dead space, skipping segments numbered `before` or higher.

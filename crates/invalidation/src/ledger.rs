@@ -610,7 +610,7 @@ impl Ledger {
         }
     }
 
-    /// Takes the keys that a server with copies has missed, once this router has nothing left to delete there.
+    /// Takes the keys that a server with replicas has missed, once this router has nothing left to delete there.
     pub fn take_gaps(&self, server: &Server) -> Gaps {
         let mut state = self.state.lock();
         let number = state.number(&server.address);

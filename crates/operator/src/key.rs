@@ -90,12 +90,12 @@ mod tests {
 
     use super::Inspection;
 
-    fn text(copies: &[(&str, bool)]) -> String {
+    fn text(replicas: &[(&str, bool)]) -> String {
         let copy = |(value, readable): &(&str, bool)| -> Value {
             let item = json!({"bytes": 3, "ttl_seconds": -1, "checksum": value, "start": value});
             json!({"server": "a", "key": "k", "readable": readable, "item": item})
         };
-        let answer = json!({"key": "k", "copies": Vec::from_iter(copies.iter().map(copy))});
+        let answer = json!({"key": "k", "copies": Vec::from_iter(replicas.iter().map(copy))});
         super::text(&from_value::<Inspection>(answer).unwrap())
     }
 

@@ -269,7 +269,7 @@ impl Cluster {
             servers,
             memory_bytes,
             program: spec.node.program.as_deref(),
-            copies: spec.copies,
+            replicas: spec.copies,
             zones: spec.zones,
             routing,
             hash: &spec.hash.to_string(),

@@ -118,7 +118,7 @@ impl Behaviour {
     }
 
     /// Whether routers copy the items whose keys move to another server.
-    pub(crate) fn copies_items(&self) -> bool {
+    pub(crate) fn migrates_items(&self) -> bool {
         self.router
             .as_ref()
             .is_some_and(|router| !router.warm_for.is_zero())
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!((jitter.permille, jitter.mode), (100, JitterMode::Early));
         assert_eq!(read.server.memory_limit_bytes, 2 << 20);
         assert!(
-            !read.copies_items() && read.left_out.is_empty(),
+            !read.migrates_items() && read.left_out.is_empty(),
             "{:?}",
             read.left_out
         );

@@ -17,8 +17,8 @@ use super::sightings::Sightings;
 use super::topology::target;
 use crate::access::{Access, Endpoint};
 use crate::record::about::{About, Server};
-use crate::record::copies::{Copies, Layout};
-use crate::record::{Names, Recording, leave_out_copies, prefix_of};
+use crate::record::replicas::{Layout, Replicas};
+use crate::record::{Names, Recording, leave_out_replicas, prefix_of};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound for a `watch` line: a 250-byte key, percent-encoded at up to 3 bytes each, plus twelve fields.
@@ -258,7 +258,7 @@ pub(super) struct Capture {
     /// One recording per server, in the order of `about.servers`. It is empty if the server was not watched.
     pub(super) recordings: Vec<Recording>,
     pub(super) about: About,
-    pub(super) copies: Copies,
+    pub(super) replicas: Replicas,
     pub(super) layout: Layout,
 }
 
@@ -314,7 +314,7 @@ pub(super) async fn take(
         hash: None,
         keep: limits.keep,
     };
-    let copies = leave_out_copies(
+    let replicas = leave_out_replicas(
         &mut recordings,
         about.servers.iter().all(|server| server.is_recorded),
     );
@@ -322,7 +322,7 @@ pub(super) async fn take(
     Ok(Capture {
         recordings,
         about,
-        copies,
+        replicas,
         layout: match after.iter().all(|stats| stats.0.contains_key("hearth_member")) {
             true => Layout::Members,
             false => Layout::Apart,
@@ -358,7 +358,7 @@ impl Capture {
     /// Checks that the hash function `client` explains which servers the sampled keys were seen on, or
     /// detects one that does. Returns `None` if it stays unknown.
     pub(super) fn hash(&self, client: Option<HashKind>) -> Result<Option<HashKind>, String> {
-        if self.copies != Copies::One {
+        if self.replicas != Replicas::One {
             return Ok(client);
         }
         let names = self.about.servers.iter().map(|server| server.name.as_str());

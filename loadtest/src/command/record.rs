@@ -14,7 +14,7 @@ use crate::exit::Exit;
 use crate::number::{count, percent, whole};
 use crate::program;
 use crate::quantity;
-use crate::record::copies::{Copies, Layout};
+use crate::record::replicas::{Layout, Replicas};
 use crate::record::{Recording, trace};
 
 const USUAL_FILE: &str = "recording.csv";
@@ -120,7 +120,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     let hash = taken.hash(args.client);
     taken.about.hash = hash.clone().unwrap_or_default();
     let (text, rows) = trace(&taken.recordings);
-    let text = taken.copies.added_to(&taken.about.added_to(&text));
+    let text = taken.replicas.added_to(&taken.about.added_to(&text));
     let text = taken.layout.added_to(&text);
     keep_earlier(&args.out)?;
     crate::report::write(&args.out, &text).map_err(|error| error.to_string())?;
@@ -146,13 +146,13 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         );
     }
     told += &match hash {
-        _ if taken.copies != Copies::One => {
+        _ if taken.replicas != Replicas::One => {
             let whose = if taken.layout == Layout::Members {
                 "members"
             } else {
                 "servers"
             };
-            format!("the {whose} hold {} replicas of each key\n", taken.copies)
+            format!("the {whose} hold {} replicas of each key\n", taken.replicas)
         }
         Ok(Some(hash)) => format!("keys are placed with {hash}\n"),
         Ok(None) if fleet.len() == 1 => String::new(),
@@ -174,7 +174,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
             told += &format!("{name}: too old to tell of deletions, which look like gets\n");
         }
     }
-    if taken.copies == Copies::One || nodes.len() == fleet.len() {
+    if taken.replicas == Replicas::One || nodes.len() == fleet.len() {
         told += &format!(
             "size the servers: {} forecast --recording {}\n",
             program::name(),
@@ -187,7 +187,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
         fleet.len(),
         fleet.len() + 1,
         args.out.display(),
-        if taken.copies == Copies::Several {
+        if taken.replicas == Replicas::Several {
             " --copies N"
         } else {
             ""

@@ -251,7 +251,7 @@ impl<'a> Model<'a> {
             unchanged: OnceLock::new(),
         };
         // Sample enough keys that a simulated server is still large enough at a quarter of its memory.
-        let kept = match fleet.traffic.copies {
+        let kept = match fleet.traffic.replicas {
             1 => fleet.kept(1, 4.0 * NODE_BYTES),
             // Servers with replicas cannot be merged into one.
             _ => fleet.kept(fleet.members.len(), 2.0 * NODE_BYTES),
@@ -265,7 +265,7 @@ impl<'a> Model<'a> {
         let sample = Sample::of(kept / fleet.traffic.share.keys);
         let rounds = model.age(model.reach, sample) + model.measured(sample);
         model.stream = model.stream_of(sample, rounds);
-        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members, fleet.traffic.copies)?;
+        model.missing = fleet.hit_rate - model.simulated_level(&fleet.members, fleet.traffic.replicas)?;
         Ok(model)
     }
 
@@ -361,7 +361,7 @@ impl<'a> Model<'a> {
         self.fleet.traffic.gets_per_second() * self.fleet.traffic.seconds
     }
 
-    fn simulated_level(&self, members: &[Member], copies: usize) -> Result<f64, PlacementError> {
+    fn simulated_level(&self, members: &[Member], replicas: usize) -> Result<f64, PlacementError> {
         let (fleet, stream) = (self.fleet, &self.stream);
         // If sampling leaves any server too small to simulate, merge all servers into one with their total
         // memory.
@@ -379,15 +379,15 @@ impl<'a> Model<'a> {
                 .capacity
                 .times(total(members) / members[0].capacity.amount()),
         }];
-        let simulated = if copies == 1 && members.iter().any(is_small) {
+        let simulated = if replicas == 1 && members.iter().any(is_small) {
             &as_one
         } else {
             members
         };
-        let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated, copies)?;
+        let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated, replicas)?;
         // All memory sizes are measured on the same final requests, so that comparing them adds little noise.
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
-        let memory = self.room(members, copies).min(self.reach);
+        let memory = self.room(members, replicas).min(self.reach);
         simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
         simulation.run_until(end - measured);
         Ok(1.0 - simulation.run_until(end) / (measured * self.gets_per_round()))
@@ -395,20 +395,20 @@ impl<'a> Model<'a> {
 
     /// Predicts the steady-state hit rate of a fleet with these members.
     pub fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
-        self.level_with(members, self.fleet.traffic.copies)
+        self.level_with(members, self.fleet.traffic.replicas)
     }
 
     /// Like [`Model::level`], with another replication factor.
-    pub(crate) fn level_with(&self, members: &[Member], copies: usize) -> Result<f64, PlacementError> {
-        if members == self.fleet.members && copies == self.fleet.traffic.copies {
+    pub(crate) fn level_with(&self, members: &[Member], replicas: usize) -> Result<f64, PlacementError> {
+        if members == self.fleet.members && replicas == self.fleet.traffic.replicas {
             return Ok(self.fleet.hit_rate);
         }
-        Ok((self.simulated_level(members, copies)? + self.missing).clamp(0.0, 1.0))
+        Ok((self.simulated_level(members, replicas)? + self.missing).clamp(0.0, 1.0))
     }
 
     /// The keys for which these members have room, as a multiple of today's.
-    pub(crate) fn room(&self, members: &[Member], copies: usize) -> f64 {
-        total(members) / total(&self.fleet.members) * (self.fleet.traffic.copies as f64 / copies as f64)
+    pub(crate) fn room(&self, members: &[Member], replicas: usize) -> f64 {
+        total(members) / total(&self.fleet.members) * (self.fleet.traffic.replicas as f64 / replicas as f64)
     }
 
     /// Predicts the hit rate while one server is down, until clients have read as many keys as the fleet holds.
@@ -417,8 +417,9 @@ impl<'a> Model<'a> {
         let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
         let rounds = (fleet.items.max(UNIT_GETS_MIN / 2.0) / self.gets_per_round()).min(measured);
         let misses = |change: fn(&mut Simulation<'_>)| {
-            let copies = fleet.traffic.copies;
-            let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members, copies)?;
+            let replicas = fleet.traffic.replicas;
+            let mut simulation =
+                Simulation::new(&fleet.traffic, stream, fleet.hash, &fleet.members, replicas)?;
             simulation.skip_to((end - measured - self.age(1.0, stream.sample)).max(0.0));
             simulation.run_until(end - measured);
             change(&mut simulation);

@@ -7,7 +7,7 @@ use super::cache::{Cache, Capacity};
 use super::replicas::Wanted;
 use super::stream::{Step, Stream};
 use super::traffic::Traffic;
-use crate::record::copies::Layout;
+use crate::record::replicas::Layout;
 use crate::workload::seed::{self, Random, mix};
 use crate::workload::trace::Op;
 
@@ -59,7 +59,7 @@ pub(super) struct Simulation<'a> {
     /// The indexes of the servers that own each of the [`PLACES`] sample keys. Every simulated key is placed
     /// like one of those samples.
     owners: Vec<Vec<usize>>,
-    copies: usize,
+    replicas: usize,
     /// The servers that run. They are the first ones.
     up: usize,
     random: Random,
@@ -81,7 +81,7 @@ impl<'a> Simulation<'a> {
         stream: &'a Stream,
         hash: HashKind,
         members: &[Member],
-        copies: usize,
+        replicas: usize,
     ) -> Result<Self, PlacementError> {
         let mut simulation = Self {
             traffic,
@@ -90,7 +90,7 @@ impl<'a> Simulation<'a> {
             members: Vec::new(),
             caches: Vec::new(),
             owners: Vec::new(),
-            copies,
+            replicas,
             up: 0,
             random: seed::stream(1, "machines", 0),
             stored: vec![Stored::default(); stream.identities as usize],
@@ -105,10 +105,10 @@ impl<'a> Simulation<'a> {
     pub(super) fn become_these(&mut self, members: &[Member], moved: Moved) -> Result<(), PlacementError> {
         let topology = Topology::new(self.hash, members.iter().map(|member| Server::new(&member.name)));
         let placement = Placement::new(&topology)?;
-        let replicas = Owners::new(&topology.servers, &[], self.copies);
+        let replicas = Owners::new(&topology.servers, &[], self.replicas);
         let owners = (0..PLACES).map(|place| {
             let key = format!("{:016x}", mix(place));
-            match self.copies {
+            match self.replicas {
                 1 => vec![placement.owner(key.as_bytes())],
                 _ => replicas.of(key.as_bytes(), None),
             }

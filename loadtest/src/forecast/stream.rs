@@ -66,7 +66,7 @@ impl Rests {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Sample {
     /// The number of simulated keys per recorded key. More than 1 if the recording holds too few keys.
-    copies: u32,
+    replicas: u32,
     /// The recorded keys are split into this many subsets, and each replay of the recording uses the next
     /// one.
     parts: u32,
@@ -81,13 +81,13 @@ impl Sample {
     )]
     pub(super) fn of(multiple: f64) -> Self {
         Self {
-            copies: (multiple.round() as u32).clamp(1, 256),
+            replicas: (multiple.round() as u32).clamp(1, 256),
             parts: ((1.0 / multiple) as u32).clamp(1, 1 << 16),
         }
     }
 
     pub(super) fn multiple(self) -> f64 {
-        f64::from(self.copies) / f64::from(self.parts)
+        f64::from(self.replicas) / f64::from(self.parts)
     }
 }
 
@@ -160,28 +160,28 @@ impl Stream {
     /// count as a burst, of which only the first few are simulated.
     pub(super) fn new(traffic: &Traffic, rests: &Rests, sample: Sample, rounds: usize, close: f64) -> Self {
         let parts = parts(traffic, sample, close);
-        let copies = sample.copies as usize;
+        let replicas = sample.replicas as usize;
         let mut random = stream(1, "forecast", 0);
         let mut resting = Resting {
             kinds: vec![BTreeMap::new(); traffic.kinds.len()],
             uses: Vec::new(),
         };
-        let mut identities = vec![0; traffic.keys.len() * copies];
+        let mut identities = vec![0; traffic.keys.len() * replicas];
         let rounds = (0..rounds).map(|round| {
             let part = &parts[round % parts.len()];
-            let places = part.keys.iter().map(|key| *key as usize * copies);
-            let places: Vec<usize> = places.flat_map(|first| first..first + copies).collect();
+            let places = part.keys.iter().map(|key| *key as usize * replicas);
+            let places: Vec<usize> = places.flat_map(|first| first..first + replicas).collect();
             let round = Round {
                 traffic,
                 number: round,
-                copies,
+                replicas,
                 places: &places,
             };
             round.begin(rests, &mut resting, &mut identities, &mut random);
             round.end(&mut resting, &identities, &mut random);
             let steps = part.rows.iter().flat_map(|&row| {
-                let first = traffic.requests[row as usize].key as usize * copies;
-                let of_key = identities[first..first + copies].iter();
+                let first = traffic.requests[row as usize].key as usize * replicas;
+                let of_key = identities[first..first + replicas].iter();
                 of_key.map(move |&identity| Step { identity, row })
             });
             steps.collect()
@@ -227,13 +227,13 @@ fn parts(traffic: &Traffic, sample: Sample, close: f64) -> Vec<Part> {
 struct Round<'a> {
     traffic: &'a Traffic,
     number: usize,
-    copies: usize,
+    replicas: usize,
     places: &'a [usize],
 }
 
 impl Round<'_> {
     fn key(&self, place: usize) -> &Key {
-        &self.traffic.keys[place / self.copies]
+        &self.traffic.keys[place / self.replicas]
     }
 
     /// Converts a request's index in this replay to a time slot of the whole simulation. A negative index

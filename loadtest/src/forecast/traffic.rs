@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cache::chunk;
 use super::gaps::Gaps;
-use crate::record::copies::Layout;
+use crate::record::replicas::Layout;
 use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
 use crate::workload::trace::{Op, Row, Trace};
@@ -97,7 +97,7 @@ pub struct Traffic {
     /// The longest time between requests for one key that the recording can measure, counted in requests.
     pub(super) observed: f64,
     /// The servers that a request can go to, and where its client is.
-    pub(crate) copies: usize,
+    pub(crate) replicas: usize,
     pub(crate) layout: Layout,
 }
 
@@ -139,7 +139,7 @@ impl Traffic {
             seconds,
             share,
             observed: all.observed(),
-            copies: 1,
+            replicas: 1,
             layout: Layout::Apart,
             requests,
             keys,

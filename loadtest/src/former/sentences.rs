@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_cluster_keeps_its_stored_text_and_is_read_back() {
-        for (routing, copies, zones, text) in [
+        for (routing, replicas, zones, text) in [
             (Routing::Direct, 1, 1, "4 running nodes, no router, hash jump"),
             (
                 Routing::Sharded,
@@ -199,7 +199,7 @@ mod tests {
                 servers: 4,
                 memory_bytes: None,
                 program: None,
-                copies,
+                replicas,
                 zones,
                 routing,
                 hash: "jump",
@@ -207,7 +207,7 @@ mod tests {
             };
             let facts = ClusterFacts {
                 routing,
-                has_copies: copies > 1 || routing == Routing::Replicated,
+                has_copies: replicas > 1 || routing == Routing::Replicated,
                 servers: Some(4),
                 hash: Some("jump".to_owned()),
             };

@@ -40,7 +40,7 @@ pub(crate) struct ClusterDescription<'a> {
     /// The memory of each server. `None` for servers that the run did not start.
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) program: Option<&'a Path>,
-    pub(crate) copies: u64,
+    pub(crate) replicas: u64,
     pub(crate) zones: u64,
     pub(crate) routing: Routing,
     pub(crate) hash: &'a str,
@@ -56,8 +56,8 @@ impl fmt::Display for ClusterDescription<'_> {
         if let Some(program) = self.program {
             write!(f, " ({})", program.display())?;
         }
-        if self.copies != 1 {
-            write!(f, " with {} copies", self.copies)?;
+        if self.replicas != 1 {
+            write!(f, " with {} copies", self.replicas)?;
         }
         if self.zones != 1 {
             write!(f, " in {} zones", self.zones)?;
@@ -68,9 +68,9 @@ impl fmt::Display for ClusterDescription<'_> {
 }
 
 /// Describes machines that run `hearth serve`.
-pub(crate) fn of_members(machines: usize, memory_bytes: u64, copies: u64) -> String {
+pub(crate) fn of_members(machines: usize, memory_bytes: u64, replicas: u64) -> String {
     format!(
-        "{machines} members of {}: hearth serve --copies {copies}",
+        "{machines} members of {}: hearth serve --copies {replicas}",
         bytes(memory_bytes)
     )
 }

@@ -65,14 +65,14 @@ impl Dashboard {
 
     /// The share of the hits that goes with one of `all` full servers, because the key's other replicas were evicted.
     /// That is most if servers evict regardless of each other, and if every miss is due to evictions.
-    pub(crate) fn lost_with_last_replicas(&self, copies: u64, all: u64) -> f64 {
-        let (copies, all, misses) = (
-            copies as f64,
+    pub(crate) fn lost_with_last_replicas(&self, replicas: u64, all: u64) -> f64 {
+        let (replicas, all, misses) = (
+            replicas as f64,
             all as f64,
             (1.0 - self.hit_rate).max(10.0 * MISS_RATE_MIN),
         );
-        let only_here = misses.powf((copies - 1.0) / copies) - misses;
-        (copies * only_here / self.hit_rate.max(f64::EPSILON)).min(1.0) / all
+        let only_here = misses.powf((replicas - 1.0) / replicas) - misses;
+        (replicas * only_here / self.hit_rate.max(f64::EPSILON)).min(1.0) / all
     }
 
     /// Whether lost items come back so fast that they expire in a wave.

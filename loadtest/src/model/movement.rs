@@ -14,9 +14,9 @@ const RING_ODDS: f64 = 100.0;
 /// Smaller differences of shares are rounding errors.
 const EXACT: f64 = 1e-9;
 
-/// The share of the items that have all their copies on `lost` of these servers.
-pub(crate) fn lost_share(lost: u64, servers: u64, copies: u64) -> f64 {
-    (0..copies)
+/// The share of the items that have all their replicas on `lost` of these servers.
+pub(crate) fn lost_share(lost: u64, servers: u64, replicas: u64) -> f64 {
+    (0..replicas)
         .map(|copy| lost.saturating_sub(copy) as f64 / (servers - copy) as f64)
         .product()
 }
@@ -170,7 +170,10 @@ mod tests {
 
     #[test]
     fn copies_and_hashes_decide_what_is_lost() {
-        assert_eq!([1, 2, 3].map(|copies| lost_share(2, 5, copies)), [0.4, 0.1, 0.0]);
+        assert_eq!(
+            [1, 2, 3].map(|replicas| lost_share(2, 5, replicas)),
+            [0.4, 0.1, 0.0]
+        );
         assert_eq!([10, 16, 4].map(|to| moved_by_modulo(8, to)), [0.8, 0.5, 0.5]);
     }
 

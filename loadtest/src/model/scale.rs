@@ -95,7 +95,7 @@ impl Size {
         let stored = items + stores + site.items().min(seconds * reads);
         let item_bytes = item::item_bytes(item_len, scenario.cluster.node.program.is_none());
         let memory = behaviour.server.memory_limit_bytes as f64;
-        let bytes = (stored * item_bytes * site::copies(scenario, servers)).min(servers * memory);
+        let bytes = (stored * item_bytes * site::replicas(scenario, servers)).min(servers * memory);
 
         let items_max = match (purpose, site.idle_limit) {
             (_, Some(_)) => EVICTING_ITEMS_MAX,

@@ -57,8 +57,8 @@ pub(crate) fn servers(scenario: &Scenario) -> Option<[f64; 3]> {
     Some([first, fewest, most])
 }
 
-/// The copies of each item among this many servers.
-pub(crate) fn copies(scenario: &Scenario, servers: f64) -> f64 {
+/// The replicas of each item among this many servers.
+pub(crate) fn replicas(scenario: &Scenario, servers: f64) -> f64 {
     match scenario.cluster.replicated {
         true => servers,
         false => scenario.cluster.copies as f64,
@@ -114,7 +114,7 @@ impl Site {
         }
         let item_bytes = item_bytes(item_len, scenario.cluster.node.program.is_none());
         let memory = behaviour.server.memory_limit_bytes as f64;
-        let room = |servers: f64| servers * memory / copies(scenario, servers) / item_bytes;
+        let room = |servers: f64| servers * memory / replicas(scenario, servers) / item_bytes;
         let idle_limit = servers(scenario).and_then(|[first, fewest, _]| {
             let tight = traffic.idle_limit(FULL.0 * room(fewest));
             let is_full = traffic.miss_rate(tight) - traffic.miss_rate(NEVER) > FULL.1;
@@ -127,7 +127,7 @@ impl Site {
         }
     }
 
-    /// The items that a warm start stores, without their copies.
+    /// The items that a warm start stores, without their replicas.
     pub(crate) fn items(&self) -> f64 {
         match self.idle_limit {
             Some(limit) => self.traffic.items(limit),

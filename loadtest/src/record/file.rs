@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::about::About;
-use super::copies::{Copies, Layout};
+use super::replicas::{Layout, Replicas};
 use super::{Found, HEADER, Seen};
 use crate::workload::trace::{Line, Op, Trace, TraceError};
 
@@ -17,7 +17,7 @@ const FILL_MS_MAX: u32 = 2_000;
 pub(crate) struct Recorded {
     pub(crate) trace: Trace,
     pub(crate) about: Option<About>,
-    pub(crate) copies: Copies,
+    pub(crate) replicas: Replicas,
     pub(crate) layout: Layout,
     /// One entry for each row. Empty for a trace that does not say which gets missed.
     pub(crate) seen: Vec<Seen>,
@@ -100,11 +100,11 @@ impl Recorded {
         if keeps_misses {
             seen = seen_of(&trace, &missed);
         }
-        let copies = Copies::read(&comments).ok_or_else(|| wrong("line 2 is damaged".to_owned()))?;
+        let replicas = Replicas::read(&comments).ok_or_else(|| wrong("line 2 is damaged".to_owned()))?;
         Ok(Self {
             trace,
             about,
-            copies,
+            replicas,
             layout: Layout::read(&comments),
             seen,
             keeps_misses,

@@ -13,17 +13,17 @@
 //! ```
 
 pub mod about;
-pub(crate) mod copies;
 pub(crate) mod file;
 mod own_work;
+pub(crate) mod replicas;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use cache_node::embedded::key_prefix;
 
-use self::copies::{Copies, Spread};
 use self::own_work::{Event, OwnWork, Whose};
+use self::replicas::{Replicas, Spread};
 use crate::workload::trace::{self, Op};
 
 /// The header line of a recording. It has two columns more than other traces, for [`Seen`].
@@ -123,7 +123,7 @@ struct Row {
     /// The operation, or `None` for the server's internal lookup during a fill, which no client requested.
     op: Option<Op>,
     hit: bool,
-    /// Whether the lookup belongs to a write in a pool with copies.
+    /// Whether the lookup belongs to a write in a pool with replicas.
     is_in_turn: bool,
     /// Size of key and value in bytes. `None` for a miss, until a client stores the key.
     size: Option<u32>,
@@ -336,9 +336,9 @@ impl Recording {
 /// Finds out how many servers hold each key, and leaves each request of a client at one of them. `is_whole` says that all
 /// servers were recorded.
 ///
-/// A write goes to all copies, and a miss to two. They stay at the server that has had the most gets of their key. The
+/// A write goes to all replicas, and a miss to two. They stay at the server that has had the most gets of their key. The
 /// servers' clocks may differ, so their times cannot pair them.
-pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> Copies {
+pub(crate) fn leave_out_replicas(recordings: &mut [Recording], is_whole: bool) -> Replicas {
     // For each key: its spread, and the most gets at one server with that server's number.
     let mut keys: HashMap<u64, (Spread, (usize, usize)), ahash::RandomState> = HashMap::default();
     let is_get = |row: &Row| row.op == Some(Op::Get) && !row.is_in_turn;
@@ -356,7 +356,7 @@ pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> 
         }
     }
     let has_leases = recordings.iter().any(|recording| recording.own_work.has_leases);
-    let copies = Copies::of(
+    let replicas = Replicas::of(
         &Vec::from_iter(keys.values().map(|(spread, _)| *spread)),
         has_leases,
         is_whole,
@@ -364,7 +364,7 @@ pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> 
     for (server, recording) in recordings
         .iter_mut()
         .enumerate()
-        .filter(|_| copies != Copies::One)
+        .filter(|_| replicas != Replicas::One)
     {
         for number in 0..recording.rows.len() {
             let row = &recording.rows[number];
@@ -374,7 +374,7 @@ pub(crate) fn leave_out_copies(recordings: &mut [Recording], is_whole: bool) -> 
             }
         }
     }
-    copies
+    replicas
 }
 
 /// Returns the hit rates of the first and second half of the recordings, or `None` if a half has no gets.
@@ -475,7 +475,7 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
 mod tests {
     use invalidation::internal::lease_of;
 
-    use super::{Copies, Names, Recording, halves, leave_out_copies, trace};
+    use super::{Names, Recording, Replicas, halves, leave_out_replicas, trace};
 
     fn recorded(lines: &str) -> Recording {
         let mut recording = Recording::new(Names::keeping(1.0));
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_and_its_fill_in_a_pool_with_copies_are_one_get() {
+    fn a_miss_and_its_fill_in_a_pool_with_replicas_are_one_get() {
         let names = Names::keeping(1.0);
         let mut servers = [(); 3].map(|()| Recording::new(names.clone()));
         for number in 0..9 {
@@ -580,7 +580,7 @@ mod tests {
                     .for_each(|line| servers[server].hear(&format!("ts={number}.0 {line}")));
             }
         }
-        assert_eq!(leave_out_copies(&mut servers, true), Copies::Exactly(2));
+        assert_eq!(leave_out_replicas(&mut servers, true), Replicas::Exactly(2));
         let rows = rows(&servers);
         let count = |end| rows.iter().filter(|row| row.ends_with(end)).count();
         assert_eq!(
@@ -588,7 +588,7 @@ mod tests {
             (18, 9, 9),
             "{rows:?}"
         );
-        assert_eq!(leave_out_copies(&mut servers[..1], false), Copies::Several);
+        assert_eq!(leave_out_replicas(&mut servers[..1], false), Replicas::Several);
     }
 
     #[test]

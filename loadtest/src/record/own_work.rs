@@ -1,6 +1,6 @@
 //! Sorts the events of one server into requests of clients, and requests that routers send for their own work.
 //!
-//! In a pool with copies, a router takes a key's *turn* for each write. Until it gives the lease back, it reads the key
+//! In a pool with replicas, a router takes a key's *turn* for each write. Until it gives the lease back, it reads the key
 //! several times and stores empty claims. It also stores a placeholder before it gives a server a missing copy.
 
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ pub(super) enum Event {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Whose {
     Client,
-    /// The event stands for a client's write, which the other copies get too.
+    /// The event stands for a client's write, which the other replicas get too.
     ClientWithLease,
     Router,
     /// A router begins to repair this copy. The lookups just before were its own.

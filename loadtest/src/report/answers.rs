@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_of_the_router_asks_for_a_second_router_and_one_of_a_server_for_copies() {
+    fn an_outage_of_the_router_asks_for_a_second_router_and_one_of_a_server_for_replicas() {
         for (label, remedy, other) in [
             ("outage the router", "second router", "--copies"),
             ("outage b", "--copies", "second router"),

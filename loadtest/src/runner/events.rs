@@ -142,7 +142,7 @@ impl<W: World> Run<'_, W> {
                 for number in self.resolve_all(actions, fired)? {
                     self.world.replace_node(number).await?;
                     let was_reachable = std::mem::replace(&mut next.nodes[number].reachable, true);
-                    if !(was_reachable && self.behaviour.copies_items()) {
+                    if !(was_reachable && self.behaviour.migrates_items()) {
                         self.world.with(|core, _| core.map_mut().lose(number));
                     }
                     // The old node must not return in the place of the new one.
@@ -477,7 +477,8 @@ impl<W: World> Run<'_, W> {
         {
             self.world.pause(self.world.now() + nanos(CHANGE_POLL)).await;
         }
-        let copies = !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.behaviour.copies_items());
+        let copies =
+            !next.behind.is_empty() || (tell == RouterUpdate::Pool && self.behaviour.migrates_items());
         let away: Vec<bool> = next.nodes.iter().map(|node| !node.reachable).collect();
         let was_there = |number: &usize| self.fleet.nodes.get(*number).is_some_and(|node| node.reachable);
         fired.away = (0..away.len())
@@ -487,7 +488,7 @@ impl<W: World> Run<'_, W> {
         let replicas = next.replicas();
         let is_reachable = |number: usize| self.fleet.nodes[number].reachable;
         let is_warm = tell == RouterUpdate::Pool
-            && self.behaviour.copies_items()
+            && self.behaviour.migrates_items()
             && self.fleet.members().into_iter().all(is_reachable);
         if tell == RouterUpdate::Pool {
             self.note_moved(&next, &owners);
@@ -507,9 +508,9 @@ impl<W: World> Run<'_, W> {
     }
 
     /// Notes the items that a cold change to `next` loses, where the owner of their key does not show it. A router
-    /// deletes what a server has of the keys that come back to it. And a key with copies may lose all its servers.
+    /// deletes what a server has of the keys that come back to it. And a key with replicas may lose all its servers.
     fn note_moved(&self, next: &Fleet, owners: &[u16]) {
-        if self.behaviour.router.is_none() || self.behaviour.copies_items() {
+        if self.behaviour.router.is_none() || self.behaviour.migrates_items() {
             return;
         }
         let keys = &self.prepared.keys;

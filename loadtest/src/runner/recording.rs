@@ -89,7 +89,7 @@ impl Start {
         let Recorded {
             trace,
             about,
-            copies,
+            replicas,
             seen,
             keeps_misses,
             ..
@@ -142,7 +142,7 @@ impl Start {
         // The servers counted their items at the end of the recording.
         let named = held.len() + if evicts { 0 } else { new.len() };
         let items = about.as_ref().map_or(0.0, |about| {
-            about.sum(|server| server.items) * about.share_of_keys() / f64::from(copies.least())
+            about.sum(|server| server.items) * about.share_of_keys() / f64::from(replicas.least())
         });
         let rows = trace.rows.iter().zip(&*seen);
         let fates = rows.clone().map(|(row, seen)| match (seen.found, *keeps_misses) {
@@ -170,9 +170,9 @@ impl Start {
 
     /// The start of the trace that [`Trace::amplified`](crate::workload::trace::Trace::amplified) returns.
     pub(super) fn amplified(self, times: u32) -> Self {
-        let copies = |key: u32| key * times..(key + 1) * times;
+        let replicas = |key: u32| key * times..(key + 1) * times;
         let held = self.held.iter().flat_map(|held| {
-            copies(held.key).map(|key| Held {
+            replicas(held.key).map(|key| Held {
                 key,
                 kept_until: held.kept_until * u64::from(times),
                 ..*held
@@ -180,7 +180,7 @@ impl Start {
         });
         Self {
             held: held.collect(),
-            new: self.new.iter().copied().flat_map(copies).collect(),
+            new: self.new.iter().copied().flat_map(replicas).collect(),
             fates: repeated(&self.fates, times),
             hits: repeated(&self.hits, times),
             unread: self.unread * f64::from(times),

@@ -144,7 +144,7 @@ impl Simulated {
             up: vec![true; fleet.nodes.len()],
             owners: Arc::clone(&core.map().owners),
             before: None,
-            warm: behaviour.copies_items(),
+            warm: behaviour.migrates_items(),
             routed: router.is_some(),
             get_errors: router.is_none_or(|router| router.get_errors == GetErrors::Error),
             holders: fleet.holders(&prepared.keys),
@@ -421,7 +421,7 @@ impl Servers {
     }
 
     /// Deletes each key on the nodes that held it `before` a pool change, and hold it no longer.
-    fn delete_former_copies(&mut self, before: &Holders, now: Nanos) {
+    fn delete_former_replicas(&mut self, before: &Holders, now: Nanos) {
         let (Some(holders), mut scratch) = (&self.holders, Vec::new()) else {
             return;
         };
@@ -764,7 +764,7 @@ impl World for Simulated {
             self.servers.refill(node, sources, self.now.get());
         }
         if let Some(before) = &before {
-            self.servers.delete_former_copies(before, self.now.get());
+            self.servers.delete_former_replicas(before, self.now.get());
         }
         Ok(())
     }
@@ -988,11 +988,11 @@ mod tests {
     }
 
     #[test]
-    fn with_two_copies_neither_new_servers_nor_a_lost_zone_cost_hits() {
+    fn with_two_replicas_neither_new_servers_nor_a_lost_zone_cost_hits() {
         for name in ["builtin:replace-all", "builtin:lose-zone"] {
-            let [cold, warm] = [1, 2].map(|copies| {
+            let [cold, warm] = [1, 2].map(|replicas| {
                 let overrides = Overrides {
-                    set: vec![format!("cluster.copies={copies}"), "load.rate=300".to_owned()],
+                    set: vec![format!("cluster.copies={replicas}"), "load.rate=300".to_owned()],
                     ..Overrides::default()
                 };
                 let scenario = load(name, &overrides).unwrap();

@@ -299,13 +299,13 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
         Some(RouterSpec::Started(routers)) => Some(routers.clone()),
         Some(RouterSpec::Running(_)) | None => None,
     };
-    let copies = routers.as_ref().is_some_and(|routers| routers.warm);
+    let replicas = routers.as_ref().is_some_and(|routers| routers.warm);
     let copying = Some(RouterSpec::Started(Routers {
         warm: true,
         ..routers.unwrap_or_default()
     }));
     let mut candidates = Vec::new();
-    if !copies
+    if !replicas
         && any(|action| {
             matches!(
                 action,

@@ -12,7 +12,7 @@ use crate::document::diagnostic::Diagnostic;
 use crate::document::tree::{Node, Value};
 
 /// The replication factor of `hearth serve`.
-const COPIES: u64 = 2;
+const REPLICAS: u64 = 2;
 
 /// Removes the setting from a scenario, and returns its value.
 pub(super) fn take(root: &mut Node) -> Result<bool> {
@@ -62,7 +62,7 @@ pub(super) fn apply(spec: &mut ClusterSpec, written: &Node) -> Result<()> {
         return Err(Diagnostic::new(&place.origin.first_line(), message, expected));
     }
     if let (None, Nodes::Started(nodes)) = (written.get("copies"), &spec.nodes) {
-        spec.copies = COPIES.min(*nodes as u64);
+        spec.copies = REPLICAS.min(*nodes as u64);
     }
     spec.router = Some(RouterSpec::Started(Routers {
         processes: 0,

@@ -131,15 +131,15 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         let left = items_left.get(pool).copied().filter(|left| *left > 0);
         (pool.clone(), build!(api::CutShort { items_left: left }))
     });
-    let copies = progress.copies.iter().map(|(pool, copies)| {
-        let copies = build!(api::Copies {
-            wanted: copies.wanted,
-            full: copies.full,
-            filling: copies.filling.clone(),
-            unlisted: copies.unlisted.clone(),
-            refusing: copies.refusing.clone(),
+    let replicas = progress.replicas.iter().map(|(pool, replicas)| {
+        let replicas = build!(api::Copies {
+            wanted: replicas.wanted,
+            full: replicas.full,
+            filling: replicas.filling.clone(),
+            unlisted: replicas.unlisted.clone(),
+            refusing: replicas.refusing.clone(),
         });
-        (pool.clone(), copies)
+        (pool.clone(), replicas)
     });
     let mut change = build!(Change {
         phase,
@@ -153,7 +153,7 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         cluster: describe_cluster(shared),
         withheld: progress.withheld.iter().cloned().collect(),
         notes: progress.notes.iter().cloned().collect(),
-        copies: copies.collect(),
+        copies: replicas.collect(),
         unlike_configuration: progress.unwritten.keys().cloned().collect(),
         unwritten: progress.unwritten.clone(),
         differing_lists: shared.server_lists.differing(&shared.config.load()),
@@ -420,7 +420,7 @@ fn reach(admin: &Admin, pool: &str) -> Reach {
     let agreed = cluster.map(|cluster| cluster.rings.lock().contains_key(pool));
     Reach::of(
         agreed,
-        view.is_some_and(|view| view.is_replicated() || view.copies() > 1),
+        view.is_some_and(|view| view.is_replicated() || view.replicas() > 1),
     )
 }
 
@@ -454,7 +454,7 @@ pub(super) async fn change(State(admin): State<Admin>, body: Posted) -> Answer {
         pool: pool.clone(),
         list: list(change.servers),
         hash: change.hash,
-        copies: change.copies,
+        replicas: change.copies,
         force: change.force,
         how: change.how,
         is_members: false,

@@ -277,7 +277,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
 /// Whether a server still counts as a full copy, although it has restarted or was flushed since.
 fn is_newer_than_known(shared: &Shared, view: &PoolView, address: &str, run: &Run) -> bool {
     let progress = shared.change.progress.borrow();
-    let copies = progress.copies.get(&view.pool.name);
-    let known = copies.and_then(|copies| copies.full_runs.get(address));
+    let replicas = progress.replicas.get(&view.pool.name);
+    let known = replicas.and_then(|replicas| replicas.full_runs.get(address));
     known.is_some_and(|known| !known.is_same(run))
 }

@@ -158,13 +158,16 @@ fn machines(shared: &Shared, recorder: &Recorder, others: &[Other], counted: usi
         let zone = view.pool.zones.get(*place).and_then(Option::as_deref);
         !is_listed(&server.name) && !zone.is_some_and(is_listed)
     });
-    let filling = progress.copies.get(&view.pool.name).map(|copies| &copies.filling);
+    let filling = progress
+        .replicas
+        .get(&view.pool.name)
+        .map(|copies| &copies.filling);
     let in_sync = servers
         .iter()
         .filter(|server| filling.is_none_or(|filling| !filling.contains(&server.name)))
         .filter_map(|server| recorder.memory(&server.name));
     let used = Vec::from_iter(in_sync.map(|memory| memory.used_bytes as f64));
-    let replicas = view.copies().clamp(1, servers.len().max(1));
+    let replicas = view.replicas().clamp(1, servers.len().max(1));
     Machines {
         counted: counted as f64,
         missing: (routers.len() + stopped.count()).saturating_sub(counted) as f64,

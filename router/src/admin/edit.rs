@@ -104,15 +104,15 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     for (before, after) in &edited {
         new_address::check(admin, before, after).await.map_err(bad)?;
     }
-    let fewer_copies = edited.iter().filter_map(|(before, after)| {
-        let (pool, servers, copies) = (&after.pool.name, after.pool.servers.len(), before.copies());
-        (servers < copies)
-            .then(|| format!("pool {pool} will keep only {servers} of its {copies} replicas of each key"))
+    let fewer_replicas = edited.iter().filter_map(|(before, after)| {
+        let (pool, servers, replicas) = (&after.pool.name, after.pool.servers.len(), before.replicas());
+        (servers < replicas)
+            .then(|| format!("pool {pool} will keep only {servers} of its {replicas} replicas of each key"))
     });
     let notes = edited
         .iter()
         .flat_map(|(_, after)| notes(admin, &latest, &after.pool.name));
-    let notes: Vec<String> = fewer_copies.chain(notes).collect();
+    let notes: Vec<String> = fewer_replicas.chain(notes).collect();
     if request.dry_run {
         drop(exclusive);
         let mut pools = Vec::new();

@@ -274,7 +274,7 @@ async fn log(shared: &Shared, server: &Server, news: News) {
             let config = shared.config.load_full();
             let has_it = |servers: &[Arc<Server>]| servers.iter().any(|one| one.name == *name);
             let mut pools = config.pools.iter().filter(|view| has_it(&view.pool.servers));
-            let effect = match pools.all(|view| view.copies() > 1) {
+            let effect = match pools.all(|view| view.replicas() > 1) {
                 true => "its keys are read from other replicas, and writes leave pending deletes",
                 false => "gets of its keys miss or fail over, and writes leave pending deletes",
             };

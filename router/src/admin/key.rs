@@ -60,7 +60,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
             }
         }
     }
-    let copies = places.iter().map(async |(server, stored_as)| {
+    let replicas = places.iter().map(async |(server, stored_as)| {
         let found = read(shared, server, stored_as).await;
         let pool = config.servers().find(|(_, used)| used.address == server.address);
         build!(Place {
@@ -74,7 +74,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
         })
     });
     let inspection = build!(Inspection {
-        copies: join_all(Vec::from_iter(copies)).await,
+        copies: join_all(Vec::from_iter(replicas)).await,
         key: key_text::write(&key),
     });
     Ok(answer(StatusCode::OK, &inspection))

@@ -329,7 +329,7 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
     let hash = view.hash_name().unwrap_or_else(|| "replicated".to_owned());
     build!(topology::Pool {
         name: view.pool.name.clone(),
-        copies: view.copies(),
+        copies: view.replicas(),
         servers: servers.collect(),
         more: more! {"hash": hash},
     })

@@ -125,7 +125,7 @@ pub(super) async fn of(
     let excess: Option<u64> = excess.sum();
     build!(api::Pool {
         name: after.pool.name.clone(),
-        copies: after.copies(),
+        copies: after.replicas(),
         moved_share: outcome.as_ref().map(|outcome| outcome.moved),
         has_room: excess.map(|bytes| bytes == 0),
         excess_bytes: excess,
@@ -215,7 +215,7 @@ struct Outcome {
     bytes: Vec<u64>,
     /// The bytes that each server gets from others.
     taken: Vec<u64>,
-    /// The copies that are made of each server's items, as a share of them.
+    /// The replicas that are made of each server's items, as a share of them.
     given: Vec<f64>,
     /// Whether each server gets keys that it does not hold yet.
     takes: Vec<bool>,
@@ -256,9 +256,9 @@ impl Outcome {
         let (mut given, mut takes) = (vec![0.0; servers.len()], vec![false; servers.len()]);
         let mut taken = vec![0.0; servers.len()];
         for (old, new) in old.iter().zip(&new) {
-            let copies = new.iter().filter(|place| !old.contains(place)).count() as f64;
+            let replicas = new.iter().filter(|place| !old.contains(place)).count() as f64;
             old.iter()
-                .for_each(|place| given[*place] += copies / f64::from(held[*place]));
+                .for_each(|place| given[*place] += replicas / f64::from(held[*place]));
             moved += u32::from(new.iter().any(|place| !old.contains(place)));
             let copied = mean(old.iter().copied().filter_map(size).collect()).unwrap_or(usual);
             for place in new.iter().copied() {
@@ -289,10 +289,10 @@ mod tests {
     use crate::route::tree::Config;
 
     /// The outcome of a change between lists of the servers a to d, of which the old ones hold 3,000 bytes each.
-    fn outcome(copies: usize, before: &str, after: &str) -> Outcome {
+    fn outcome(replicas: usize, before: &str, after: &str) -> Outcome {
         let ring = |names: &str| {
             let servers = Vec::from_iter(names.chars().map(|name| format!("{name}:1")));
-            let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
+            let pool = json!({"servers": servers, "hash": "rendezvous", "copies": replicas});
             let config = Config::for_tests(json!({"pools": {"p": pool}, "route": "PoolRoute|p"})).unwrap();
             config.pools[0].ring().unwrap().clone()
         };
@@ -303,13 +303,13 @@ mod tests {
 
     #[test]
     fn a_preview_has_the_moved_share_and_the_bytes_of_each_server() {
-        for (copies, before, after, moved, bytes) in [
+        for (replicas, before, after, moved, bytes) in [
             (1, "abc", "abcd", 0.25, [2250, 2250, 2250, 2250]),
             (1, "abcd", "abc", 0.25, [4000, 4000, 4000, 0]),
             (2, "abcd", "abc", 0.5, [4000, 4000, 4000, 0]),
             (2, "ab", "a", 0.0, [3000, 0, 0, 0]),
         ] {
-            let found = outcome(copies, before, after);
+            let found = outcome(replicas, before, after);
             assert!((found.moved - moved).abs() < 0.02, "{found:?}");
             let is_near = |(found, bytes): (&u64, u64)| found.abs_diff(bytes) < 150;
             assert!(found.bytes.iter().zip(bytes).all(is_near), "{found:?}");

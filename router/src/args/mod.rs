@@ -40,7 +40,7 @@ pub(crate) const DNS_PORT: u16 = 53;
 /// Maximum number of connections from one worker to one server.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// The most copies that a pool keeps of each key.
-pub(crate) const COPIES_MAX: usize = 16;
+pub(crate) const REPLICAS_MAX: usize = 16;
 
 /// Stands for `-p off` in `listen_sock_fd`. A new field would break programs that build [`Options`] themselves.
 const NO_PLAIN_PORT: i32 = -1;
@@ -177,7 +177,7 @@ pub struct Options {
     /// servers of --sharded have zones, the replicas are in different zones.
     ///
     /// Example: --sharded 10.0.1.1:11211@a,10.0.2.1:11211@b --copies 2
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = values::copies, help_heading = heading::SERVERS)]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = values::replicas, help_heading = heading::SERVERS)]
     #[arg(conflicts_with_all = ["replicated", "config"])]
     pub copies: usize,
     /// Read the replicas in this zone first

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use service::amount;
 
-use super::{CONNECTIONS_MAX, COPIES_MAX, DNS_PORT};
+use super::{CONNECTIONS_MAX, DNS_PORT, REPLICAS_MAX};
 
 /// Maximum number of worker threads. A larger number was probably meant for mcrouter's `-t`, which is a
 /// timeout.
@@ -19,13 +19,13 @@ const SIZES: RangeInclusive<usize> = 1 << 10..=1 << 30;
 /// Maximum value of the options that delay requests, such as `--batch-delay`.
 const MOMENT_MAX: Duration = Duration::from_millis(10);
 
-pub(super) fn copies(text: &str) -> Result<usize, String> {
-    let copies = text
+pub(super) fn replicas(text: &str) -> Result<usize, String> {
+    let replicas = text
         .trim()
         .parse()
         .ok()
-        .filter(|copies| (1..=COPIES_MAX).contains(copies));
-    copies.ok_or_else(|| format!("expected a whole number from 1 to {COPIES_MAX}"))
+        .filter(|replicas| (1..=REPLICAS_MAX).contains(replicas));
+    replicas.ok_or_else(|| format!("expected a whole number from 1 to {REPLICAS_MAX}"))
 }
 
 /// Parses a timeout, which needs a unit and must not be 0.

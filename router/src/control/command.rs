@@ -36,7 +36,7 @@ pub(crate) struct ListChange {
     /// The pool's new servers. If the list is empty, the pool keeps its current servers.
     pub list: ServerList,
     pub hash: Option<String>,
-    pub copies: Option<usize>,
+    pub replicas: Option<usize>,
     /// Skips the safety checks: many servers may be removed at once, and new servers are flushed.
     pub force: bool,
     pub how: KeyMigration,

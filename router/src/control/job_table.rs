@@ -43,7 +43,7 @@ impl<Task> Attempt<Task> {
 pub(super) struct JobTable<Task> {
     running: BTreeMap<Job, Attempt<Task>>,
     /// The last attempt for each old server in the current phase of a change, also if it has ended.
-    copies: BTreeMap<Job, Arc<Copying>>,
+    migrations: BTreeMap<Job, Arc<Copying>>,
     copy_limit: CopyLimit,
 }
 
@@ -51,7 +51,7 @@ impl<Task> JobTable<Task> {
     pub(super) const fn new(copy_limit: CopyLimit) -> Self {
         Self {
             running: BTreeMap::new(),
-            copies: BTreeMap::new(),
+            migrations: BTreeMap::new(),
             copy_limit,
         }
     }
@@ -90,8 +90,8 @@ impl<Task> JobTable<Task> {
     pub(super) fn on_start(&mut self, job: Job, attempt: Attempt<Task>) {
         if let (Job::Copy { pool, source, .. }, Some(copying)) = (&job, &attempt.copying) {
             let is_earlier = |other: &Job| matches!(other, Job::Copy { pool: of, source: from, .. } if (of, from) == (pool, source));
-            self.copies.retain(|other, _| !is_earlier(other));
-            self.copies.insert(job.clone(), Arc::clone(copying));
+            self.migrations.retain(|other, _| !is_earlier(other));
+            self.migrations.insert(job.clone(), Arc::clone(copying));
         }
         self.running.insert(job, attempt);
     }
@@ -102,25 +102,25 @@ impl<Task> JobTable<Task> {
     }
 
     /// The pool, the old server and the progress of each copy in the current phase.
-    pub(super) fn copies(&self) -> impl Iterator<Item = (&String, &String, &Copying)> {
-        self.copies.iter().filter_map(|(job, copying)| match job {
+    pub(super) fn migrations(&self) -> impl Iterator<Item = (&String, &String, &Copying)> {
+        self.migrations.iter().filter_map(|(job, copying)| match job {
             Job::Copy { pool, source, .. } => Some((pool, source, &**copying)),
             _ => None,
         })
     }
 
     pub(super) fn has_tried_copy(&self, job: &Job) -> bool {
-        self.copies.contains_key(job)
+        self.migrations.contains_key(job)
     }
 
     /// Takes the copies whose pool is in another phase by now, each with its pool and its old server.
-    pub(super) fn take_ended_copies(
+    pub(super) fn take_ended_migrations(
         &mut self,
         epoch_of: impl Fn(&str) -> Option<u64>,
     ) -> Vec<(String, String, Arc<Copying>)> {
         let is_current =
             |job: &Job| matches!(job, Job::Copy { pool, epoch, .. } if epoch_of(pool) == Some(*epoch));
-        let ended = self.copies.extract_if(.., |job, _| !is_current(job));
+        let ended = self.migrations.extract_if(.., |job, _| !is_current(job));
         let ended = ended.filter_map(|(job, copying)| match job {
             Job::Copy { pool, source, .. } => Some((pool, source, copying)),
             _ => None,
@@ -131,7 +131,7 @@ impl<Task> JobTable<Task> {
     /// The share of their items that the old servers have gone through. It falls when an attempt is repeated.
     pub(super) fn copied_share(&self) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "a share to be shown")]
-        let (done, all) = self.copies.values().fold((0.0, 0.0), |(done, all), copying| {
+        let (done, all) = self.migrations.values().fold((0.0, 0.0), |(done, all), copying| {
             let items = copying.items() as f64;
             (done + copying.done() * items, all + items)
         });
@@ -141,7 +141,7 @@ impl<Task> JobTable<Task> {
     /// How long a pool may copy its items. The end moves later while the copying makes progress.
     pub(super) fn copy_timeout(&mut self, is_copying: bool, now: Instant) -> Duration {
         if is_copying {
-            let advanced = self.copies.values().filter_map(|copying| copying.advanced());
+            let advanced = self.migrations.values().filter_map(|copying| copying.advanced());
             self.copy_limit.on_copying(advanced.max(), now);
         } else {
             self.copy_limit.on_rest();
@@ -215,8 +215,8 @@ mod tests {
             let mut table = table(&[copy("a:1", 1), copy("b:1", 1), copy("a:1", 2), probe()]);
             table.on_end(&copy("a:1", 2));
             assert!(table.has_tried_copy(&copy("a:1", 2)) && !table.has_tried_copy(&copy("a:1", 1)));
-            assert_eq!(table.take_ended_copies(|_| epoch).len(), ended, "{epoch:?}");
-            assert_eq!(table.copies().count(), left, "{epoch:?}");
+            assert_eq!(table.take_ended_migrations(|_| epoch).len(), ended, "{epoch:?}");
+            assert_eq!(table.migrations().count(), left, "{epoch:?}");
         }
     }
 

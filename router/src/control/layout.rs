@@ -65,7 +65,7 @@ impl Placement {
                 _ => kind.unwrap_or_default() + &detail.unwrap_or_default(),
             },
             spread: Spread {
-                copies: view.pool.copies,
+                copies: view.pool.replicas,
                 zones: zones.collect(),
             },
             servers: servers.collect(),

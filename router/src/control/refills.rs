@@ -1,6 +1,6 @@
-//! Knows which keys the servers of pools with copies still lack. This module does no I/O and reads no clock.
+//! Knows which keys the servers of pools with replicas still lack. This module does no I/O and reads no clock.
 //!
-//! A server has *gaps* when it has missed writes. It also lacks keys after a release without copies has served. Such a
+//! A server has *gaps* when it has missed writes. It also lacks keys after a release without replicas has served. Such a
 //! release writes only the first copy of a key, so the others are deleted, and then made again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ type Replica = (String, String);
 pub(super) struct Refills {
     gaps: BTreeMap<Replica, Gaps>,
     has_old_copies: bool,
-    /// The servers whose old copies are being deleted.
+    /// The servers whose old replicas are being deleted.
     after_cleaning: BTreeSet<String>,
 }
 
@@ -53,18 +53,18 @@ impl Refills {
         self.has_old_copies
     }
 
-    /// Notes that a router without copies serves. Returns whether that is new.
+    /// Notes that a router without replicas serves. Returns whether that is new.
     pub(super) const fn on_early_router(&mut self) -> bool {
         !std::mem::replace(&mut self.has_old_copies, true)
     }
 
-    /// Notes that the old copies on these servers now have a pending clean-up.
+    /// Notes that the old replicas on these servers now have a pending clean-up.
     pub(super) fn on_cleaning(&mut self, addresses: impl IntoIterator<Item = String>) {
         self.after_cleaning.extend(addresses);
         self.has_old_copies = false;
     }
 
-    /// Notes that a server has no pending clean-up any more. If its old copies were deleted, it lacks keys in all `pools`.
+    /// Notes that a server has no pending clean-up any more. If its old replicas were deleted, it lacks keys in all `pools`.
     pub(super) fn on_cleaned<'p>(&mut self, address: &str, pools: impl Iterator<Item = &'p String>) {
         if self.after_cleaning.remove(address) {
             (self.gaps).extend(pools.map(|pool| ((pool.clone(), address.to_owned()), Gaps::Unknown)));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_server_that_had_old_copies_is_refilled_after_its_cleaning() {
+    fn only_a_server_that_had_old_replicas_is_refilled_after_its_cleaning() {
         let (mut refills, pools) = (Refills::new(false), ["p".to_owned()]);
         assert!(refills.on_early_router() && !refills.on_early_router());
         refills.on_cleaning(["a:1".to_owned()]);

@@ -69,7 +69,7 @@ pub(super) struct SavedRecord {
     pub left_machines: Machines,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub entries: Table,
-    /// Whether a release that writes only the first copy of a key has served, and the other copies are still there.
+    /// Whether a release that writes only the first copy of a key has served, and the other replicas are still there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_copies: bool,
     #[serde(default, skip_serializing_if = "Bypassed::is_empty")]

@@ -1,6 +1,6 @@
 //! Counts the keys that clients ask one server for.
 //!
-//! The router may ask several servers for a key: its other copies, or its old server during a change. Only the first
+//! The router may ask several servers for a key: its other replicas, or its old server during a change. Only the first
 //! of them counts the key. So a cold server looks cold, and the sums of a pool are those of its clients.
 //!
 //! | the first server | it counts | if a later server has the item |

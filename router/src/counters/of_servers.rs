@@ -170,7 +170,7 @@ impl ServerSums {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StoresBy {
     Servers,
-    /// With copies, memcached also counts each turn and each claim. So the router counts its clients' stores.
+    /// With replicas, memcached also counts each turn and each claim. So the router counts its clients' stores.
     Router,
 }
 

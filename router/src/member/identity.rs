@@ -35,7 +35,7 @@ pub struct Wishes {
     /// The admin port without `advertise`.
     pub admin_port: u16,
     pub state: PathBuf,
-    pub copies: usize,
+    pub replicas: usize,
     pub security: Security,
 }
 
@@ -214,7 +214,7 @@ impl Identity {
                 stage,
                 cluster: saved.cluster.clone(),
                 server,
-                copies: self.wishes.copies,
+                copies: self.wishes.replicas,
                 problems: Vec::from_iter(is_new.then(|| not_joined(name, ""))),
             }),
             placed_at: saved.place.as_ref().map(|place| place.address.clone()),
@@ -231,7 +231,7 @@ impl Identity {
         named.push(self.admin.to_string());
         options.coordinator = (!is_alone).then(|| Coordinator::Router(named.join(",")));
         (options.admin, options.spool) = (Some(self.admin.to_string()), Some(self.router_state(is_alone)));
-        options.copies = if is_alone { 1 } else { self.wishes.copies };
+        options.copies = if is_alone { 1 } else { self.wishes.replicas };
         options.sharded = match self.own().server {
             Some(server) => vec![server.entry()],
             None => {

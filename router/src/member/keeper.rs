@@ -159,7 +159,7 @@ impl Keeper<'_> {
             self.record().filter(|(record, is_idle)| {
                 *is_idle
                     && progress
-                        .copies
+                        .replicas
                         .values()
                         .all(|it| it.full >= it.wanted.min(record.new.len()))
             })
@@ -324,7 +324,7 @@ impl Keeper<'_> {
     }
 
     async fn look_at_pool(&mut self, own: &Member, server: &Server, record: &PoolRecord) -> Look {
-        self.log_copies(own, record.spread.copies);
+        self.log_replicas(own, record.spread.copies);
         let step = self.decide(own, server, record).await;
         if self.logged.0.replace(step.clone()).as_ref() != Some(&step) {
             log(&step, server);
@@ -423,7 +423,7 @@ impl Keeper<'_> {
         decide(&pool, &Vec::from_iter(peers.into_values()))
     }
 
-    fn log_copies(&mut self, own: &Member, in_force: usize) {
+    fn log_replicas(&mut self, own: &Member, in_force: usize) {
         if self.logged.1.replace(in_force) != Some(in_force) && in_force != own.copies {
             warn!(
                 event = Code::CopiesDiffer.name(),

@@ -16,7 +16,7 @@ pub(super) fn local_reads(page: &mut Exposition, shared: &Shared) {
     );
     let config = shared.config.load();
     let pools = config.pools.iter();
-    for view in pools.filter(|view| view.copies() > 1 && view.pool.zones.iter().any(Option::is_some)) {
+    for view in pools.filter(|view| view.replicas() > 1 && view.pool.zones.iter().any(Option::is_some)) {
         let servers = Vec::from_iter(view.pool.servers.iter().enumerate().map(|(place, server)| {
             let state = shared.registry.state(&server.name);
             Replica {
@@ -24,7 +24,7 @@ pub(super) fn local_reads(page: &mut Exposition, shared: &Shared) {
                 is_up: !matches!(state, ServerState::SoftTko | ServerState::HardTko),
             }
         }));
-        let shares = read_shares(&servers, view.copies(), config.zone.as_deref());
+        let shares = read_shares(&servers, view.replicas(), config.zone.as_deref());
         for (server, share) in view.pool.servers.iter().zip(shares) {
             page.record(&[("pool", &view.pool.name), ("server", &server.name)], share);
         }

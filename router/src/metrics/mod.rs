@@ -4,7 +4,6 @@
 mod by;
 mod clients;
 mod cluster;
-mod copies;
 mod database;
 mod gossip;
 mod invalidations;
@@ -16,6 +15,7 @@ mod pools;
 mod prefixes;
 mod process;
 mod regions;
+mod replicas;
 mod reported;
 mod servers;
 
@@ -78,7 +78,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     let with_zones = pools::pools(&mut page, shared, &destinations);
     servers::servers(&mut page, shared, &servers);
     invalidations::invalidations(&mut page, shared);
-    copies::copies(&mut page, shared, &with_zones);
+    replicas::replicas(&mut page, shared, &with_zones);
     local_reads::local_reads(&mut page, shared);
     regions::regions(&mut page, shared);
     cluster::cluster(&mut page, shared);

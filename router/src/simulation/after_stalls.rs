@@ -108,11 +108,11 @@ fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
             (ServerKind::Memcached, 1),
             (ServerKind::Node, 2),
         ]
-        .map(|(server_kind, copies)| {
+        .map(|(server_kind, replicas)| {
             let cluster = Cluster {
                 server_kind,
-                servers: copies,
-                ..cluster(2, copies)
+                servers: replicas,
+                ..cluster(2, replicas)
             };
             in_edited_cluster(without.map(str::to_owned), (cluster, |_| {}), async |world| {
                 shared_locks(&world).await
@@ -291,10 +291,10 @@ async fn missed_logins(world: &World, stall_ms: u32) -> usize {
 fn a_login_is_found_while_its_set_waits_for_a_stalled_server() {
     let missed = |without: Option<&str>| {
         let mut missed = Vec::new();
-        for (routers, copies) in [(1, 2), (2, 2), (2, 3)] {
+        for (routers, replicas) in [(1, 2), (2, 2), (2, 3)] {
             let cluster = Cluster {
-                servers: copies,
-                ..cluster(routers, copies)
+                servers: replicas,
+                ..cluster(routers, replicas)
             };
             missed.extend([800, 1100, 1500, 3000].map(|stall_ms| {
                 in_edited_cluster(

@@ -92,8 +92,8 @@ fn gets_that_arrive_while_the_router_is_paused_hit() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
-    for copies in [1, 2] {
-        in_cluster(cluster(1, copies), async |world| {
+    for replicas in [1, 2] {
+        in_cluster(cluster(1, replicas), async |world| {
             let mut talk = store_pages(&world, 100, 10_000).await;
             throttle(&world);
             let keys = String::from_iter((0..100).map(|page| format!(" {PAGE}{page}")));

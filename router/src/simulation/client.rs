@@ -16,7 +16,7 @@ use super::plan::Extra;
 use super::router::PORT;
 use super::world::{Broken, World};
 
-/// A running router answers every request within this time. With copies or several pools it may take twice as
+/// A running router answers every request within this time. With replicas or several pools it may take twice as
 /// long, because a write can meet a server that hangs in each of its steps. With markers it may take four times as
 /// long, because a router on a slow link can lose several races for one. During a change of servers, a write may also
 /// wait for the end of a fence.
@@ -81,8 +81,8 @@ impl Client {
         let answer = {
             let mut exchange = pin!(exchange);
             let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
-            // While a pool changes to a single copy, writes still reach all former copies.
-            let had_copies = has_copies() || world.cluster.has_copies();
+            // While a pool changes to a single copy, writes still reach all former replicas.
+            let had_replicas = has_copies() || world.cluster.has_copies();
             let is_changing = || world.running(router).is_some_and(|running| running.is_changing());
             let was_changing = is_changing();
             let mut answer = timeout(ANSWER_MAX, &mut exchange).await;
@@ -90,7 +90,7 @@ impl Client {
                 answer = timeout(FENCE_MAX, &mut exchange).await;
             }
             let has_steps = world.cluster.extra == Extra::Failover || world.cluster.layout.is_some();
-            match answer.is_err() && (has_steps || had_copies || has_copies()) {
+            match answer.is_err() && (has_steps || had_replicas || has_copies()) {
                 _ if answer.is_err() && world.cluster.has_rows() => timeout(ANSWER_MAX * 3, exchange).await,
                 true => timeout(ANSWER_MAX, exchange).await,
                 false => answer,

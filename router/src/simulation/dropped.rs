@@ -220,10 +220,10 @@ fn old_values_go_although_the_overload_lasts_or_the_router_stops() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn stores_whose_errors_no_client_sees_leave_no_old_value_and_close_no_server() {
-    for (copies, hides_errors, option) in [(1, true, ""), (2, true, ""), (2, false, " noreply")] {
+    for (replicas, hides_errors, option) in [(1, true, ""), (2, true, ""), (2, false, " noreply")] {
         let cluster = Cluster {
             hides_errors,
-            ..cluster(2, copies)
+            ..cluster(2, replicas)
         };
         in_cluster(cluster, async move |world| {
             fill(&world, "old").await;
@@ -255,8 +255,8 @@ fn stores_whose_errors_no_client_sees_leave_no_old_value_and_close_no_server() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_stored_set_ends_the_pending_delete_of_its_key() {
-    for copies in [1, 2] {
-        in_cluster(cluster(1, copies), async |world| {
+    for replicas in [1, 2] {
+        in_cluster(cluster(1, replicas), async |world| {
             fill(&world, "old").await;
             let shared = &world.running(0).unwrap().shared;
             // The router's own deletes hang, and the connections of its clients do not.
@@ -287,7 +287,7 @@ fn set_links_of_first_router(world: &World, link: Link) {
 
 #[test]
 #[ignore = "slow without optimisation"]
-fn with_copies_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
+fn with_replicas_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
     in_cluster(cluster(1, 2), async |world| {
         fill(&world, "holder").await;
         set_links_of_first_router(&world, Link::Slow(200 * MS));
@@ -308,8 +308,8 @@ fn with_copies_a_client_that_gives_up_on_a_lock_leaves_it_to_its_holder() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_client_that_closes_at_once_has_its_writes_carried_out_and_gets_its_replies() {
-    for copies in [1, 2] {
-        in_cluster(cluster(1, copies), async |world| {
+    for replicas in [1, 2] {
+        in_cluster(cluster(1, replicas), async |world| {
             set_links_of_first_router(&world, Link::Slow(100 * MS));
             let mut talk = Talk::with(&world, 0).await;
             talk.ask(&store("set", 60, "new"), 0).await;

@@ -42,7 +42,7 @@ pub(super) struct Faults {
     links: RefCell<BTreeMap<(Process, Process), Vec<Link>>>,
     /// A copy of each router's disk from before the first event, for restarts with an outdated state directory.
     older_directories: Vec<DiskImage>,
-    /// Copies of the coordinator's disk, oldest first.
+    /// Replicas of the coordinator's disk, oldest first.
     backups: RefCell<Vec<DiskImage>>,
     /// When the coordinator last ended in order to return with older records, and when it returned.
     restored: Cell<Option<(Duration, Duration)>>,

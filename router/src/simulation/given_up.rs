@@ -60,11 +60,11 @@ async fn stall_servers(world: &World, lasts: Duration, meanwhile: impl Future<Ou
     });
 }
 
-fn with_workers(routers: usize, copies: usize, extra: Extra) -> Cluster {
+fn with_workers(routers: usize, replicas: usize, extra: Extra) -> Cluster {
     Cluster {
         workers: 4,
         extra,
-        ..cluster(routers, copies)
+        ..cluster(routers, replicas)
     }
 }
 
@@ -93,13 +93,13 @@ fn a_late_write_does_not_undo_the_next_one_at_another_worker() {
         )
     };
     let (set, add) = ("set KEY 0 0 3~old~", "add KEY 0 0 3~old~");
-    for (copies, extra) in [
+    for (replicas, extra) in [
         (1, Extra::Nothing),
         (2, Extra::Nothing),
         (1, Extra::Failover),
         (2, Extra::Rows),
     ] {
-        let cluster = with_workers(2, copies, extra);
+        let cluster = with_workers(2, replicas, extra);
         for case in [
             (set, false),
             (set, true),
@@ -237,7 +237,7 @@ fn a_router_that_wakes_forgets_only_the_awaited_stores_of_clients_that_have_left
 #[ignore = "slow without optimisation"]
 fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
     let add = "add KEY 0 0 3~add~";
-    for (server_kind, copies, hides_errors, stall_ms) in [
+    for (server_kind, replicas, hides_errors, stall_ms) in [
         (ServerKind::Node, 1, false, 1500),
         (ServerKind::Node, 1, true, 6000),
         (ServerKind::Memcached, 1, false, 6000),
@@ -246,7 +246,7 @@ fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
         let cluster = Cluster {
             server_kind,
             hides_errors,
-            ..with_workers(2, copies, Extra::Nothing)
+            ..with_workers(2, replicas, Extra::Nothing)
         };
         for (is_held, first, kept) in [
             (true, "", KEYS.len()),
@@ -267,7 +267,7 @@ fn a_late_refusal_withdraws_the_delete_of_its_add_and_of_no_other_write() {
                 stall_servers(&world, stall_ms * MS, adds).await;
                 sleep(8 * SECOND).await;
                 assert_eq!(keys_with(&world, "holder").await, kept, "{first}, {cluster:?}");
-                if copies == 1 {
+                if replicas == 1 {
                     assert_eq!(
                         keys_with(&world, "VALUE").await,
                         kept,

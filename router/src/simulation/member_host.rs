@@ -66,7 +66,7 @@ impl MemberStart {
             advertise: None,
             admin_port: coordinator::PORT,
             state: state.to_owned(),
-            copies: 2,
+            replicas: 2,
             security: control::internal::role::Security::default(),
         };
         let disk = host::disk::Disk::start().map_err(|error| error.to_string())?;

@@ -8,10 +8,10 @@
 mod history;
 mod plan;
 
-mod copies;
 mod identity;
 mod layouts;
 mod plan_text;
+mod replicas;
 
 mod capacity;
 mod error_replies;

@@ -181,11 +181,11 @@ impl Operator {
         self.wanted().is_some()
     }
 
-    /// Requests a new number of copies per key. This may overtake or replace a pending server list request,
+    /// Requests a new number of replicas per key. This may overtake or replace a pending server list request,
     /// so the final list becomes uncertain.
-    pub(super) async fn copies(&self, router: usize, copies: usize) {
+    pub(super) async fn replicas(&self, router: usize, replicas: usize) {
         let change = ListChange {
-            copies: Some(copies),
+            replicas: Some(replicas),
             ..ListChange::default()
         };
         let no_list = async {
@@ -275,17 +275,17 @@ impl Operator {
     /// Gives each router the newest configuration file, at a random time within `spread`. Returns whether all
     /// have loaded it.
     async fn roll_out(&self, spread: Duration, mut dice: Dice) -> bool {
-        let mut copies = JoinSet::new();
+        let mut replicas = JoinSet::new();
         for router in 0..self.world.cluster.routers {
             let (world, file) = (Rc::clone(&self.world), Rc::clone(&self.file));
             let delay = spread.mul_f64(dice.pick(&[0.0, 0.1, 0.5, 1.0]));
-            copies.spawn_local(async move {
+            replicas.spawn_local(async move {
                 sleep(delay).await;
                 let file = file.borrow().clone();
                 copy_file(&world, router, file).await
             });
         }
-        copies.join_all().await.into_iter().all(|is_taken| is_taken)
+        replicas.join_all().await.into_iter().all(|is_taken| is_taken)
     }
 }
 

@@ -36,11 +36,11 @@ pub(super) enum FaultProfile {
     /// One server is unreachable but keeps its items, while routers stop or crash. No item may be lost
     /// permanently.
     ServerAway,
-    /// The servers of a pool with copies restart empty, one at a time. No item may be lost.
+    /// The servers of a pool with replicas restart empty, one at a time. No item may be lost.
     Rolling,
     /// Clients ask for more than the servers can do. No work may be wasted, and no item lost permanently.
     Spike,
-    /// Many clients share one key in a pool with copies, and nothing fails. No request may fail or wait for long.
+    /// Many clients share one key in a pool with replicas, and nothing fails. No request may fail or wait for long.
     Popular,
     /// One server or router at a time stands still, and clients give up. No login, lock or counter may vanish.
     Stalls,
@@ -95,7 +95,7 @@ pub(super) struct Cluster {
     pub coordinator: Coordinator,
     pub on_partition: OnPartition,
     pub pool: Pool,
-    /// The number of copies of each key in a sharded pool, and the number of zones (0 for no zones).
+    /// The number of replicas of each key in a sharded pool, and the number of zones (0 for no zones).
     pub copies: usize,
     pub zones: usize,
     pub extra: Extra,
@@ -239,7 +239,7 @@ pub(super) enum What {
         without: Option<usize>,
         way: Way,
     },
-    /// The operator asks a router (first field) for a new number of copies per key (second field).
+    /// The operator asks a router (first field) for a new number of replicas per key (second field).
     Copies(usize, usize),
     /// One step of a rolling restart: a server restarts empty, once the routers have no copying or other work
     /// pending.

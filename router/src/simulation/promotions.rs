@@ -18,11 +18,11 @@ use crate::args::Options;
 const KEYS: usize = 30;
 const FIRST: Process = Process::Router(0);
 
-fn three(copies: usize) -> Cluster {
+fn three(replicas: usize) -> Cluster {
     Cluster {
         coordinator: Coordinator::FirstRouter,
         router_dead_after: 5 * SECOND,
-        ..cluster(3, copies)
+        ..cluster(3, replicas)
     }
 }
 

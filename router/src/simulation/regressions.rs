@@ -491,9 +491,9 @@ fn keys_that_a_stopped_router_had_claimed_are_copied_by_another() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn late_stores_are_dropped_in_every_phase_of_a_change() {
-    for copies in [1, 2] {
+    for replicas in [1, 2] {
         let cluster = Cluster {
-            copies,
+            copies: replicas,
             extra: Extra::Rows,
             ..cluster(FaultProfile::Calm, 2)
         };

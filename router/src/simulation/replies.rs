@@ -101,10 +101,10 @@ fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() 
 #[test]
 #[ignore = "slow without optimisation"]
 fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
-    let returning = |rule, copies| {
+    let returning = |rule, replicas| {
         let hiding = Cluster {
             hides_errors: true,
-            ..cluster(2, copies)
+            ..cluster(2, replicas)
         };
         in_cluster_without(rule, hiding, async |world| {
             let writes = [
@@ -138,7 +138,7 @@ fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
             returning
         })
     };
-    assert_eq!([1, 2].map(|copies| returning(None, copies)), [0, 0]);
+    assert_eq!([1, 2].map(|replicas| returning(None, replicas)), [0, 0]);
     assert!(returning(Some(Rule::HiddenErrorsDelete), 1) > 0);
 }
 
@@ -166,8 +166,8 @@ fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
     use ErrorReply::{ClientError, ClientErrorForWrites, Error, ErrorForWrites, Unauthenticated};
     const KEYS: usize = 30;
     // Returns how many old values are read, and how many of the keys that nobody has written.
-    let found = |without: Option<&str>, copies, reply| {
-        let setup = (cluster(2, copies), (|_| {}) as fn(&mut _));
+    let found = |without: Option<&str>, replicas, reply| {
+        let setup = (cluster(2, replicas), (|_| {}) as fn(&mut _));
         in_edited_cluster(without.map(str::to_owned), setup, async move |world| {
             let ask = async |router, request: &str| {
                 let mut replies = Vec::new();
@@ -201,7 +201,7 @@ fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
             found
         })
     };
-    for copies in [1, 2] {
+    for replicas in [1, 2] {
         for reply in [
             Unauthenticated,
             Error,
@@ -210,12 +210,12 @@ fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
             ClientErrorForWrites,
         ] {
             assert_eq!(
-                found(None, copies, reply),
+                found(None, replicas, reply),
                 [0, KEYS],
-                "{reply:?}, {copies} replicas"
+                "{reply:?}, {replicas} replicas"
             );
         }
-        let [old, _] = found(Some("ErrorsAreNoConfirmations"), copies, ClientError);
-        assert!(old > 0, "{copies} replicas");
+        let [old, _] = found(Some("ErrorsAreNoConfirmations"), replicas, ClientError);
+        assert!(old > 0, "{replicas} replicas");
     }
 }

@@ -116,7 +116,7 @@ impl Running {
     }
 
     pub(super) fn has_copies(&self) -> bool {
-        !self.shared.change.progress.borrow().copies.is_empty()
+        !self.shared.change.progress.borrow().replicas.is_empty()
     }
 
     pub(super) fn is_changing(&self) -> bool {
@@ -155,12 +155,12 @@ impl Running {
             ))
         } else if pending > 0 {
             Some(format!("{pending} deletes are pending"))
-        } else if let Some(copies) = progress
-            .copies
+        } else if let Some(replicas) = progress
+            .replicas
             .values()
-            .find(|copies| !has_notices && copies.full < copies.wanted.min(self.servers().len()))
+            .find(|replicas| !has_notices && replicas.full < replicas.wanted.min(self.servers().len()))
         {
-            Some(format!("copies are missing: {copies:?}"))
+            Some(format!("copies are missing: {replicas:?}"))
         } else {
             (!self.is_ready()).then(|| "it is not ready".to_owned())
         }

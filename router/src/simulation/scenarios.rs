@@ -21,7 +21,7 @@ type Scenario = Vec<(u64, u64, What)>;
 impl Plan {
     pub(super) fn of(seed: u64) -> Self {
         let (mut plan, mut dice) = (Self::draw(seed), Dice(seed.rotate_left(32) ^ u64::MAX));
-        plan.draw_copies();
+        plan.draw_replicas();
         let mut scenarios = scenarios(&plan.cluster, &mut dice);
         let scenario = match !scenarios.is_empty() && dice.one_in(3) {
             true => scenarios.swap_remove(dice.below(scenarios.len())),

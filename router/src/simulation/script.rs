@@ -15,7 +15,7 @@ use crate::args::Options;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn cluster(routers: usize, copies: usize) -> Cluster {
+pub(super) fn cluster(routers: usize, replicas: usize) -> Cluster {
     Cluster {
         profile: FaultProfile::Calm,
         routers,
@@ -26,7 +26,7 @@ pub(super) fn cluster(routers: usize, copies: usize) -> Cluster {
         },
         on_partition: OnPartition::Serve,
         pool: Pool::Sharded,
-        copies,
+        copies: replicas,
         zones: 0,
         extra: Extra::Nothing,
         servers: 3,

@@ -2,7 +2,7 @@
 //! logins, locks, rate limits and pages, and hang up when a reply is late.
 //!
 //! Of the reasons in `docs/how-it-works/removed-items.md`, only one can occur here: a `set` fails at the router, in a
-//! pool without copies. No other item may vanish.
+//! pool without replicas. No other item may vanish.
 
 use std::cell::Cell;
 use std::time::Duration;

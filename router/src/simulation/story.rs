@@ -442,7 +442,7 @@ impl Story {
                     .request(router, world.list(without), way, lasts, Dice(seed))
                     .await
             }
-            What::Copies(router, copies) => operator.copies(router, copies).await,
+            What::Copies(router, replicas) => operator.replicas(router, replicas).await,
             What::Roll(server, end) => {
                 let _exclusive = exclusive.lock().await;
                 let rests = async || (0..world.cluster.routers).find_map(|router| unrest(world, router));

@@ -116,7 +116,7 @@ fn cold(config: &Config) -> String {
     let cold = hashed.filter(|view| view.ring().is_none() || !config.is_alone(view));
     let line = |view: &PoolView| {
         let why = "its keys are placed in more than one way";
-        let also = if view.copies() > 1 {
+        let also = if view.replicas() > 1 {
             " and its replicas are not refilled"
         } else {
             ""

@@ -309,10 +309,10 @@ impl Core {
             worker: Rc::clone(&worker),
             named: ahash::AHashMap::new(),
         };
-        let earlier_copies = worker.routes_with_copies.get();
+        let earlier_replicas = worker.routes_with_replicas.get();
         let mut root = builder.once(&config.root);
         // A process that has crashed just before this one may have left claims in a pool that has no copies any more.
-        if is_young && earlier_copies > 0 && earlier_copies == worker.routes_with_copies.get() {
+        if is_young && earlier_replicas > 0 && earlier_replicas == worker.routes_with_replicas.get() {
             root = past_placeholders_until(root, Micros(0).after(CLAIM_TTL));
         }
         // Only servers of pools that a route uses are connected.
@@ -322,7 +322,7 @@ impl Core {
         self.trees.replaced(named.values());
         self.clean_up.configure(&config);
         self.config = config;
-        // A write to several copies takes several steps, and may still need a server that has just left.
+        // A write to several replicas takes several steps, and may still need a server that has just left.
         let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));
         self.superseded = gone.map(|(id, _)| id).collect();
     }

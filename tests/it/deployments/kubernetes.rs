@@ -211,7 +211,7 @@ fn pods_listen_on_both_kinds_of_addresses() {
 
 #[test]
 #[ignore = "needs helm"]
-fn clients_prefer_the_routers_of_their_zone_if_the_pool_has_copies() {
+fn clients_prefer_the_routers_of_their_zone_if_the_pool_has_replicas() {
     for (settings, prefers) in [
         ("router.copies=1", false),
         ("router.copies=2", true),

@@ -160,7 +160,7 @@ fn a_router_that_missed_a_crash_and_a_restart_empties_no_server() {
 }
 
 #[test]
-fn further_copies_are_made_again_after_a_release_without_copies_has_served() {
+fn further_replicas_are_made_again_after_a_release_without_replicas_has_served() {
     let nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]));
     let list = tests::cluster::server_list(&nodes);
     let (state, other_state) = (TempDir::new().unwrap(), TempDir::new().unwrap());

@@ -91,7 +91,7 @@ fn with_copying_only_a_restart_and_a_flush_cost_hits() {
 
 #[test]
 #[ignore = "slow"]
-fn with_two_copies_only_a_flush_costs_hits() {
+fn with_two_replicas_only_a_flush_costs_hits() {
     let events = [
         (ADD, false),
         (REMOVE, false),
@@ -117,7 +117,7 @@ fn with_replicas_only_a_flush_costs_hits() {
 
 #[test]
 #[ignore = "slow"]
-fn two_servers_that_leave_together_take_both_copies_along_unless_they_are_copied() {
+fn two_servers_that_leave_together_take_both_replicas_along_unless_they_are_copied() {
     let both = r#"do = "remove_node", count = 2"#;
     check("copies = 2, ", false, &[(both, true)]);
     check("copies = 2, ", true, &[(both, false)]);

@@ -199,7 +199,7 @@ fn wait_outlasts_each_refill_and_only_safe_waits_for_a_machine_that_is_down() {
 }
 
 #[test]
-fn safe_guides_a_rolling_change_of_copies() {
+fn safe_guides_a_rolling_change_of_replicas() {
     let mut site = Site::warm(&[1, 2, 3]);
     site.hearth(1, "wait --safe --within 90s");
     for number in 1..=3 {

@@ -14,11 +14,11 @@ use super::Talk;
 use crate::session::stream::{ReplyStream, StreamProgress};
 use crate::session::{Next, Session};
 
-fn ring(hash: &str, servers: usize, weight: f64, copies: usize) -> Value {
+fn ring(hash: &str, servers: usize, weight: f64, replicas: usize) -> Value {
     let servers =
         Vec::from_iter((0..servers).map(|number| json!([format!("cache-{number}"), weight.to_bits()])));
     let hashing = json!({"salt": [], "skip_prefix": [], "hash_tag": null, "slots": 1, "buckets": null});
-    json!({"hash": hash, "servers": servers, "hashing": hashing, "copies": copies, "zones": []})
+    json!({"hash": hash, "servers": servers, "hashing": hashing, "copies": replicas, "zones": []})
 }
 
 fn held(ring: Value) -> Value {
@@ -68,8 +68,8 @@ fn a_short_selection_that_would_take_much_memory_or_time_is_refused() {
 
 #[test]
 fn a_change_of_a_thousand_servers_is_prepared_beside_the_worker_and_keeps_its_place() {
-    for (hash, copies) in [("rendezvous", 3), ("ketama", 1)] {
-        let (before, after) = (ring(hash, 1000, 1.0, copies), ring(hash, 1001, 1.0, copies));
+    for (hash, replicas) in [("rendezvous", 3), ("ketama", 1)] {
+        let (before, after) = (ring(hash, 1000, 1.0, replicas), ring(hash, 1001, 1.0, replicas));
         let gained = json!({"gained": {"before": before, "after": after, "by": [[1000, null]]}});
         let selection = json!({"not": {"all": [gained, held(before)]}});
         let mut talk = Talk::new();

@@ -1,4 +1,4 @@
-//! Chooses the servers that hold the copies of a key.
+//! Chooses the servers that hold the replicas of a key.
 //!
 //! Servers are ranked by rendezvous hashing. The next owner is the best server of the zones that have the fewest
 //! copies so far. So copies lie in different zones, and each zone shards its keys by itself.
@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::rendezvous::Contender;
 use crate::server::Server;
 
-/// The owners of each key in a pool with several copies.
+/// The owners of each key in a pool with several replicas.
 ///
 /// ```
 /// use cluster::{Owners, Server};
@@ -26,12 +26,12 @@ pub struct Owners {
     /// The number of each server's zone. `None` for a server of weight 0, which owns no keys.
     zones: Box<[Option<usize>]>,
     zone_count: usize,
-    copies: usize,
+    replicas: usize,
 }
 
 impl Owners {
     /// `zones` names the zone of each server. A server without a zone is a zone of its own.
-    pub fn new(servers: &[Server], zones: &[Option<&str>], copies: usize) -> Self {
+    pub fn new(servers: &[Server], zones: &[Option<&str>], replicas: usize) -> Self {
         let mut names: Vec<Option<&str>> = Vec::new();
         let number = |(place, server): (usize, &Server)| {
             let zone = zones.get(place).copied().flatten();
@@ -47,7 +47,7 @@ impl Owners {
         Self {
             contenders: servers.iter().map(Contender::new).collect(),
             are_equal: servers.windows(2).all(|pair| pair[0].weight == pair[1].weight),
-            copies: copies.min(zones.iter().flatten().count()),
+            replicas: replicas.min(zones.iter().flatten().count()),
             zone_count: names.len(),
             zones,
         }
@@ -58,9 +58,9 @@ impl Owners {
     pub fn of(&self, part: &[u8], leader: Option<usize>) -> Vec<usize> {
         let key = xxh3_64(part);
         let places = (0..self.zones.len()).filter(|place| self.zones[*place].is_some());
-        let mut ranked: Vec<usize> = Vec::with_capacity(self.copies);
+        let mut ranked: Vec<usize> = Vec::with_capacity(self.replicas);
         ranked.extend(leader);
-        while ranked.len() < self.copies {
+        while ranked.len() < self.replicas {
             let taken = |place: usize| {
                 let same = |owner: &&usize| self.zones[**owner] == self.zones[place];
                 ranked.iter().filter(same).count()
@@ -75,7 +75,7 @@ impl Owners {
     /// Whether there are enough copies for each zone to hold every key. A zone's highest-ranked server for a
     /// key then always has a copy.
     pub const fn cover_all_zones(&self) -> bool {
-        self.copies >= self.zone_count
+        self.replicas >= self.zone_count
     }
 
     /// Returns the server that ranks highest for a key by rendezvous hashing, among those at the list
@@ -93,7 +93,7 @@ impl Owners {
         places.max_by_key(|place| self.score(key, *place))
     }
 
-    /// Returns how many copies the worst-placed key has, counting only the servers whose list position
+    /// Returns how many replicas the worst-placed key has, counting only the servers whose list position
     /// `counts` accepts.
     pub fn copies_on(&self, counts: impl Fn(usize) -> bool) -> usize {
         let (mut sizes, mut lacking) = (vec![0; self.zone_count], vec![0; self.zone_count]);
@@ -103,16 +103,16 @@ impl Owners {
                 lacking[zone] += usize::from(!counts(place));
             }
         }
-        // Copies are assigned in rounds, one per zone and round. In the worst case, a key's copies land on
+        // Replicas are assigned in rounds, one per zone and round. In the worst case, a key's replicas land on
         // the uncounted servers of each zone, and the last, partial round picks zones with such servers.
-        let (mut left, mut lost) = (self.copies, 0);
-        for round in 0..self.copies {
+        let (mut left, mut lost) = (self.replicas, 0);
+        for round in 0..self.replicas {
             let above = |counts: &[usize]| counts.iter().filter(|count| **count > round).count();
             let taken = above(&sizes).min(left);
             lost += above(&lacking).min(taken);
             left -= taken;
         }
-        self.copies - lost
+        self.replicas - lost
     }
 
     #[inline]
@@ -135,21 +135,21 @@ mod tests {
     use crate::{HashKind, Placement, Preference, Server, Topology, Weight};
 
     /// A pool such as `a1 a2 b1`. The letter is the zone, and `x` means no zone.
-    fn owners(names: &str, copies: usize) -> Owners {
+    fn owners(names: &str, replicas: usize) -> Owners {
         let servers: Vec<Server> = names.split(' ').map(Server::new).collect();
         let zones = names
             .split(' ')
             .map(|name| Some(&name[..1]).filter(|zone| *zone != "x"));
-        Owners::new(&servers, &Vec::from_iter(zones), copies)
+        Owners::new(&servers, &Vec::from_iter(zones), replicas)
     }
 
     fn keys() -> impl Iterator<Item = Vec<u8>> {
         (0..3000).map(|number| format!("user:{number}").into_bytes())
     }
 
-    fn named<'n>(names: &'n str, copies: usize, key: &[u8]) -> Vec<&'n str> {
+    fn named<'n>(names: &'n str, replicas: usize, key: &[u8]) -> Vec<&'n str> {
         let all: Vec<&str> = names.split(' ').collect();
-        let places = owners(names, copies).of(key, None);
+        let places = owners(names, replicas).of(key, None);
         places.into_iter().map(|place| all[place]).collect()
     }
 
@@ -205,11 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn the_count_of_copies_is_that_of_the_worst_key() {
+    fn the_count_of_replicas_is_that_of_the_worst_key() {
         for names in ["a1 a2 b1 b2", "a1 a2 a3 b1", "a1 a2 b1 c1 c2", "x1 x2 x3 x4"] {
             let count = names.split(' ').count();
-            for copies in 1..=count {
-                let owners = owners(names, copies);
+            for replicas in 1..=count {
+                let owners = owners(names, replicas);
                 let lists: BTreeSet<Vec<usize>> = keys().map(|key| owners.of(&key, None)).collect();
                 for good in 0..1_usize << count {
                     let counts = |place: usize| good >> place & 1 == 1;
@@ -218,7 +218,7 @@ mod tests {
                     assert_eq!(
                         Some(owners.copies_on(counts)),
                         worst,
-                        "{names}, {copies}, {good:b}"
+                        "{names}, {replicas}, {good:b}"
                     );
                 }
             }

@@ -49,7 +49,7 @@ impl Cost {
             Selection::Gained { before, after, .. } => {
                 // The ring before the change is asked for each copy.
                 let mut before = Self::of_ring(before);
-                before.key_steps = before.key_steps.saturating_mul(copies(after));
+                before.key_steps = before.key_steps.saturating_mul(replicas(after));
                 before.and(Self::of_ring(after))
             }
         };
@@ -105,9 +105,9 @@ impl Cost {
             HashKind::WeightedCh3 => (WEIGHTED_TRIES as f64 * hashed(salt), 0.0),
             _by_table => (hashed(salt), 0.0),
         };
-        let (copy_steps, zone_pairs) = match copies(ring) as f64 {
+        let (copy_steps, zone_pairs) = match replicas(ring) as f64 {
             ..=1.0 => (0.0, 0.0),
-            copies => (servers * copies * copies, servers * servers),
+            replicas => (servers * replicas * replicas, servers * servers),
         };
         let prefixes = hashing
             .buckets
@@ -123,6 +123,6 @@ impl Cost {
     }
 }
 
-fn copies(ring: &Ring) -> u64 {
+fn replicas(ring: &Ring) -> u64 {
     ring.copies.min(ring.servers.len()).max(1) as u64
 }

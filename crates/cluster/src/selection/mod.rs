@@ -68,13 +68,13 @@ pub struct Ring {
 impl Ring {
     /// `zones` has the zone of each server, or is empty.
     #[must_use]
-    pub fn new(topology: &Topology, hashing: Hashing, copies: usize, zones: Vec<Option<String>>) -> Self {
+    pub fn new(topology: &Topology, hashing: Hashing, replicas: usize, zones: Vec<Option<String>>) -> Self {
         let server = |server: &Server| (server.name.clone(), server.weight.get().to_bits());
         Self {
             hash: topology.hash,
             servers: topology.servers.iter().map(server).collect(),
             hashing,
-            copies,
+            copies: replicas,
             zones,
         }
     }
@@ -196,7 +196,11 @@ struct Holders {
 
 impl Holders {
     fn of(ring: Ring) -> Result<Self, Invalid> {
-        let Ring { hashing, copies, .. } = ring;
+        let Ring {
+            hashing,
+            copies: replicas,
+            ..
+        } = ring;
         if !(1..=SLOTS_MAX).contains(&hashing.slots.saturating_mul(ring.servers.len())) {
             return Err(invalid(format!("a ring must have 1 to {SLOTS_MAX} places")));
         }
@@ -216,7 +220,7 @@ impl Holders {
             .collect::<Result<Vec<_>, Invalid>>()?;
         let zones = Vec::from_iter(ring.zones.iter().map(Option::as_deref));
         Ok(Self {
-            owners: (copies > 1).then(|| Owners::new(&servers, &zones, copies.min(servers.len()))),
+            owners: (replicas > 1).then(|| Owners::new(&servers, &zones, replicas.min(servers.len()))),
             placement: hashing
                 .placement(&Topology::new(ring.hash, servers))
                 .map_err(invalid)?,

@@ -1,7 +1,7 @@
 //! Tests the routers' cluster control logic against an in-memory coordination store. Jobs and requests finish
 //! at once, with the outcome that each test sets.
 
-mod copies;
+mod replicas;
 mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -565,7 +565,7 @@ fn the_guard_protects_only_servers_that_answer_and_have_not_asked_to_leave() {
 
 #[test]
 fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() {
-    for (returns, copies) in [(true, 1), (false, 0)] {
+    for (returns, replicas) in [(true, 1), (false, 0)] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a b");
         cluster.desired(0, "a", |_| {});
         while cluster.count("pull: a b -> a") == 0 {
@@ -580,7 +580,10 @@ fn a_copy_is_tried_again_until_its_source_is_complete_or_another_change_waits() 
             false => cluster.desired(0, "a c", |_| {}),
         }
         cluster.run(2);
-        assert_eq!((cluster.count("steady: a"), cluster.count("copy b")), (1, copies));
+        assert_eq!(
+            (cluster.count("steady: a"), cluster.count("copy b")),
+            (1, replicas)
+        );
     }
 }
 
@@ -608,7 +611,7 @@ fn a_replaced_server_is_given_up_only_if_it_is_the_one_that_fails() {
 
 #[test]
 fn a_source_that_missed_its_probe_gets_a_second_try() {
-    for (returns, copies) in [(true, 1), (false, 0)] {
+    for (returns, replicas) in [(true, 1), (false, 0)] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a b c");
         cluster.silent.insert("c".to_owned());
         cluster.desired(0, "a b", |_| {});
@@ -617,7 +620,7 @@ fn a_source_that_missed_its_probe_gets_a_second_try() {
         cluster.run(1);
         assert_eq!(
             (cluster.count("steady: a b"), cluster.count("copy c")),
-            (1, copies)
+            (1, replicas)
         );
     }
 }
@@ -653,7 +656,7 @@ fn the_servers_of_a_pool_that_no_router_has_are_left_alone() {
 }
 
 #[test]
-fn a_change_that_requests_hold_up_goes_on_without_copies_in_the_end() {
+fn a_change_that_requests_hold_up_goes_on_without_replicas_in_the_end() {
     let mut cluster = Cluster::of(2, Mode::Cluster, "a b");
     cluster.routers[1].is_stuck = true;
     cluster.desired(0, "a b c", |_| {});

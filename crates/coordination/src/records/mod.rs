@@ -48,7 +48,7 @@ pub struct DesiredState {
     /// The hash scheme to change to, if any. Only a router without a coordinator can change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
-    /// The requested number of copies per key and the servers' zones. With `None`, the pool keeps its current
+    /// The requested number of replicas per key and the servers' zones. With `None`, the pool keeps its current
     /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
@@ -87,15 +87,15 @@ pub struct PoolRecord {
     /// The hash scheme of the old server list, if the change also switches the scheme.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_hash: Option<String>,
-    /// The copies and zones of the new server list, and those of the old one during a change.
+    /// The replicas and zones of the new server list, and those of the old one during a change.
     #[serde(default, skip_serializing_if = "Spread::is_default")]
     pub spread: Spread,
     #[serde(default, skip_serializing_if = "Spread::is_default")]
     pub old_spread: Spread,
-    /// The number of copies that all routers last had in their own configurations. `None` means 1.
+    /// The number of replicas that all routers last had in their own configurations. `None` means 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured_copies: Option<usize>,
-    /// In a pool with several copies per key: for each server address, whether the server responds and holds
+    /// In a pool with several replicas per key: for each server address, whether the server responds and holds
     /// all its keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contents: BTreeMap<String, Contents>,
@@ -151,15 +151,15 @@ impl PoolRecord {
 
     /// Converts the record to another kind of pool, such as a replicated one, to match the `hash` and
     /// `copies` of new routes. `None` if the pool's kind is unchanged.
-    pub fn of_other_kind(&self, hash: &str, copies: usize) -> Option<Self> {
+    pub fn of_other_kind(&self, hash: &str, replicas: usize) -> Option<Self> {
         if internal::special_kind(&self.hash) == internal::special_kind(hash) {
             return None;
         }
         let mut other = self.clone();
         hash.clone_into(&mut other.ring.hash);
         (other.old_hash, other.ring.former) = (None, None);
-        other.spread.copies = copies;
-        other.old_spread.copies = if self.old.is_empty() { 1 } else { copies };
+        other.spread.copies = replicas;
+        other.old_spread.copies = if self.old.is_empty() { 1 } else { replicas };
         other.contents.clear();
         Some(other)
     }
@@ -313,7 +313,7 @@ impl DesiredState {
         }
     }
 
-    /// The copies and zones that the pool has once this request has taken effect.
+    /// The replicas and zones that the pool has once this request has taken effect.
     pub fn spread_after(&self, record: &PoolRecord) -> Spread {
         let mut spread = self.spread.as_ref().unwrap_or(&record.spread).clone();
         let is_listed = |name: &String| self.servers.iter().any(|server| server.name == *name);
@@ -334,8 +334,8 @@ pub const KNOWS_MACHINES: u32 = FeatureLevel::MACHINES.0;
 /// The feature level from which the command `leave` of the same release outlasts the router that it asks.
 pub const KNOWS_PATIENT_HOOK: u32 = FeatureLevel::PATIENT_LEAVE.0;
 
-/// The feature level from which a router follows the records of pools with copies.
-pub const KNOWS_COPIES: u32 = FeatureLevel::COPIES.0;
+/// The feature level from which a router follows the records of pools with replicas.
+pub const KNOWS_COPIES: u32 = FeatureLevel::REPLICAS.0;
 
 const fn known_at_first() -> u32 {
     FeatureLevel::ONE_POOL.0
@@ -358,7 +358,7 @@ pub struct Router {
     /// Further keys hold its [machines](Self::machines), and other facts that have no field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub finds: BTreeMap<String, String>,
-    /// The number of copies in the router's own configuration, for each pool that has several.
+    /// The number of replicas in the router's own configuration, for each pool that has several.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, usize>,
     /// Why the router, as leader, cannot continue a server change.

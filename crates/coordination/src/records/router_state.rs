@@ -31,8 +31,8 @@ impl FeatureLevel {
     pub const SEVERAL_POOLS: Self = Self(2);
     /// Routes switch together, and the leader reports which changes need `force`.
     pub const REPORTS_FORCE: Self = Self(3);
-    /// Pools have copies, and replicated pools have records.
-    pub const COPIES: Self = Self(4);
+    /// Pools have replicas, and replicated pools have records.
+    pub const REPLICAS: Self = Self(4);
     /// The command `leave` asks again when its router stops.
     pub const PATIENT_LEAVE: Self = Self(5);
     /// Host names stay at their machines, which the router publishes.
@@ -126,8 +126,8 @@ pub struct RouterState {
     pub on_partition: OnPartition,
     pub routes: Option<Routes>,
     pub addresses: Addresses,
-    /// The number of copies in the router's own configuration, for each pool that has several.
-    pub copies: BTreeMap<String, usize>,
+    /// The number of replicas in the router's own configuration, for each pool that has several.
+    pub replicas: BTreeMap<String, usize>,
     /// For each pool that uses discovery, a fingerprint of the servers that the router has found.
     pub discovered: BTreeMap<String, String>,
     /// The IP address that the router uses for each `HOST:PORT` with a host name.
@@ -194,7 +194,7 @@ impl From<&Router> for RouterState {
             on_partition: router.on_partition,
             routes: router.routes.clone(),
             addresses: router.addresses,
-            copies: router.copies.clone(),
+            replicas: router.copies.clone(),
             discovered: discovered
                 .map(|(pool, list)| (pool.clone(), list.clone()))
                 .collect(),
@@ -234,7 +234,7 @@ impl From<RouterState> for Router {
             confirmed: state.confirmed_revision,
             on_partition: state.on_partition,
             finds,
-            copies: state.copies,
+            copies: state.replicas,
             waits,
             waits_for_force,
             routes: state.routes,

@@ -51,7 +51,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Entry {
-    copies: Vec<GutterCopy>,
+    replicas: Vec<GutterCopy>,
     /// What the route needs besides the key, in order to find the value again.
     way: Box<[u8]>,
     /// Whether an earlier router process wrote the key. It is then unknown which failover (gutter) pool has
@@ -132,11 +132,11 @@ impl GutterKeys {
         }
         self.has_keys.store(true, Ordering::Release);
         let entry = state.keys.entry(key.into()).or_default();
-        match entry.copies.iter_mut().find(|copy| copy.gutter == gutter) {
+        match entry.replicas.iter_mut().find(|copy| copy.gutter == gutter) {
             Some(copy) => copy.writes_under_way += 1,
             None => {
-                entry.copies.reserve_exact(1);
-                entry.copies.push(GutterCopy {
+                entry.replicas.reserve_exact(1);
+                entry.replicas.push(GutterCopy {
                     gutter,
                     written: Moment(0),
                     writes_under_way: 1,
@@ -172,8 +172,9 @@ impl GutterKeys {
             return None;
         }
         let state = self.state.lock();
-        let is_held =
-            |entry: &Entry| entry.is_inherited || entry.copies.iter().any(|copy| Some(copy.gutter) != except);
+        let is_held = |entry: &Entry| {
+            entry.is_inherited || entry.replicas.iter().any(|copy| Some(copy.gutter) != except)
+        };
         (self.has_every_key || state.keys.get(key).is_some_and(is_held)).then_some(state.now)
     }
 
@@ -195,7 +196,8 @@ impl GutterKeys {
             .keys
             .range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
         let own = keys.filter(|(_, entry)| {
-            entry.is_inherited && with_inherited || entry.copies.iter().any(|copy| copy.gutter.route == route)
+            entry.is_inherited && with_inherited
+                || entry.replicas.iter().any(|copy| copy.gutter.route == route)
         });
         own.take(most)
             .map(|(key, entry)| [key.clone(), entry.way.clone()])
@@ -210,11 +212,11 @@ impl GutterKeys {
             return;
         };
         entry.is_inherited &= except.is_some();
-        entry.copies.retain(|copy| {
+        entry.replicas.retain(|copy| {
             let was_deleted = copy.gutter.route == route && Some(copy.gutter) != except;
             !was_deleted || copy.written > found || copy.writes_under_way > 0
         });
-        if entry.copies.is_empty() && !entry.is_inherited {
+        if entry.replicas.is_empty() && !entry.is_inherited {
             state.keys.remove(key);
             self.file.iter().for_each(|file| file.remove(key));
             let has_keys = self.has_every_key || !state.keys.is_empty();
@@ -265,12 +267,12 @@ impl Drop for GutterWrite<'_> {
         let mut state = self.keys.state.lock();
         state.now.0 += 1;
         let now = state.now;
-        let mut copies = state
+        let mut replicas = state
             .keys
             .get_mut(self.key)
             .into_iter()
-            .flat_map(|entry| &mut entry.copies);
-        if let Some(copy) = copies.find(|copy| copy.gutter == self.gutter) {
+            .flat_map(|entry| &mut entry.replicas);
+        if let Some(copy) = replicas.find(|copy| copy.gutter == self.gutter) {
             copy.written = now;
             copy.writes_under_way -= 1;
         }

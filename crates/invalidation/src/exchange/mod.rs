@@ -170,7 +170,7 @@ impl Exchange {
             ..Statement::default()
         };
         for account in &mut state.accounts {
-            // A blocked server is emptied if this router dies. That costs little if the server has copies. Otherwise
+            // A blocked server is emptied if this router dies. That costs little if the server has replicas. Otherwise
             // it is worth it only while another router has died, because each write then waits for a read lease.
             let stalled_max = match (account.gaps.is_some(), self.is_one_missing) {
                 _ if !covers_early => terms.stalled_max,

@@ -5,7 +5,7 @@
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
 //! | `hearth.notices.…` | notices of pending deletes, the records in force, the coordinator, and receipts |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
-//! | `hearth.turn.…` | the lease to write a key, in a pool with copies |
+//! | `hearth.turn.…` | the lease to write a key, in a pool with replicas |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |
 //!
 //! A router refuses these names to its clients. Another router in front of it needs them, and first gets [`HELLO`].

@@ -1,4 +1,4 @@
-//! Routers that share a pool with copies set a *stale flag* for each server that has pending deletes, so that
+//! Routers that share a pool with replicas set a *stale flag* for each server that has pending deletes, so that
 //! the other routers stop reading it. This module does no I/O.
 //!
 //! Each server of the pool holds one item, [`KEY`], with a line per router and stale replica:

@@ -131,7 +131,7 @@ pub(crate) struct Account {
     pub lacks_mark: bool,
     pub outgoing: Outgoing,
     pub flagged: Option<Flagged>,
-    /// The keys that the server has missed. `None` unless it is in a pool with copies.
+    /// The keys that the server has missed. `None` unless it is in a pool with replicas.
     pub gaps: Option<Gaps>,
     pub conduct: Conduct,
     /// Whether the last attempt to apply pending deletes reached the server.
@@ -388,7 +388,7 @@ impl Account {
     }
 
     /// Whether a flush, or a delete by pattern with an id up to `id`, must wait until the other routers know it.
-    /// In a pool with copies, they could otherwise refill the cleaned server from one that is not clean yet.
+    /// In a pool with replicas, they could otherwise refill the cleaned server from one that is not clean yet.
     fn is_early(&self, id: u64, known: Option<u64>) -> bool {
         let flush = self.backlog.first().filter(|_| self.backlog.is_everything());
         let last_pattern = self.key_sets.range(..=id).next_back().map(|(id, _)| *id);

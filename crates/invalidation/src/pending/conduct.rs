@@ -1,4 +1,4 @@
-//! Decides from pings whether a server with copies is so slow or unsteady that writes should go on without it. This
+//! Decides from pings whether a server with replicas is so slow or unsteady that writes should go on without it. This
 //! module does no I/O.
 
 use std::collections::VecDeque;

@@ -14,7 +14,7 @@ use crate::pending::behind::RouterBehind;
 
 /// For how many microseconds after its last pending delete a server counts as catching up.
 const CATCHES_UP_US: u64 = 2_000_000;
-/// For how many microseconds after that its refill may still need the other copies.
+/// For how many microseconds after that its refill may still need the other replicas.
 const REFILLS_US: u64 = 8_000_000;
 
 /// A server in the ledger. It is known by its address, whatever its names and pools are.
@@ -97,7 +97,7 @@ impl ServerBacklog {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Whether the server is so slow or unsteady that requests go only to the other copies.
+    /// Whether the server is so slow or unsteady that requests go only to the other replicas.
     #[inline]
     pub fn is_set_aside(&self) -> bool {
         self.is_set_aside.load(Ordering::Acquire)

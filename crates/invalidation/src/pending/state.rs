@@ -170,7 +170,7 @@ pub(crate) struct Placement {
     pub is_changing: bool,
 }
 
-/// A write to several copies that took much longer than usual.
+/// A write to several replicas that took much longer than usual.
 #[derive(Debug)]
 pub(crate) struct SlowWrite {
     pub owners: Vec<Arc<ServerBacklog>>,

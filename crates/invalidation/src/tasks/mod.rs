@@ -12,6 +12,6 @@ pub(crate) mod on_servers;
 pub(crate) mod receipts;
 mod routers;
 pub(crate) mod run;
-pub(crate) mod slow_copies;
+pub(crate) mod slow_replicas;
 pub(crate) mod sweep;
 pub(crate) mod task;

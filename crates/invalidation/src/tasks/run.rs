@@ -63,7 +63,7 @@ impl Ledger {
             // Stop on the shutdown signal, and also on an error, which means that its sender was dropped.
             _ = ended.wait_for(|ended| *ended) => {}
             () = self.supervise() => {}
-            () = self.watch_slow_copies() => {}
+            () = self.watch_slow_replicas() => {}
             _ = gutter_keys.run() => {}
             () = optional(writer.as_ref().map(|writer| writer.run(&self))) => {}
             () = optional(announcer.as_mut().map(Announcer::run)) => {}

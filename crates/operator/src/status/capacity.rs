@@ -30,12 +30,12 @@ impl<'p> Capacity<'p> {
     #[expect(clippy::cast_possible_truncation, reason = "the capacity is an estimate")]
     pub(crate) fn of(pool: &'p Pool) -> Option<Self> {
         let servers = Vec::from_iter(pool.servers.iter().filter(|server| !server.leaves));
-        let copies = Some(pool.copies.min(servers.len())).filter(|copies| *copies > 1)?;
+        let replicas = Some(pool.copies.min(servers.len())).filter(|replicas| *replicas > 1)?;
         let limits: Vec<u64> = servers
             .iter()
             .map(|server| server.limit_bytes)
             .collect::<Option<_>>()?;
-        let shares = key_shares(&servers, copies);
+        let shares = key_shares(&servers, replicas);
         let full_at = limits
             .iter()
             .zip(shares)
@@ -44,7 +44,7 @@ impl<'p> Capacity<'p> {
         Some(Self {
             usable_bytes,
             first_full,
-            balanced_bytes: limits.into_iter().fold(0, u64::saturating_add) / copies as u64,
+            balanced_bytes: limits.into_iter().fold(0, u64::saturating_add) / replicas as u64,
         })
     }
 }
@@ -71,7 +71,7 @@ impl Held {
         let holds_keys =
             |server: &&Server| resize.is_none_or(|it| it.old.iter().any(|old| old.name == server.name));
         let servers = Vec::from_iter(pool.servers.iter().filter(holds_keys));
-        let filling = change.copies.get(&pool.name).map(|copies| &copies.filling);
+        let filling = change.copies.get(&pool.name).map(|replicas| &replicas.filling);
         let whole = servers
             .iter()
             .filter(|it| filling.is_none_or(|filling| !filling.contains(&it.name)));
@@ -106,7 +106,7 @@ impl Held {
 
 /// The share of all keys of which each server has a replica. It follows the weights, but a zone has at most one
 /// replica of a key if there are enough zones. With unequal weights or zones, it is an estimate.
-fn key_shares(servers: &[&Server], copies: usize) -> Vec<f64> {
+fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
     let weight = |place: usize| {
         servers[place]
             .more
@@ -121,7 +121,7 @@ fn key_shares(servers: &[&Server], copies: usize) -> Vec<f64> {
             .or_default()
             .push(place);
     }
-    let groups = match zones.len() >= copies {
+    let groups = match zones.len() >= replicas {
         true => Vec::from_iter(zones.into_values()),
         false => (0..servers.len()).map(|place| vec![place]).collect(),
     };
@@ -129,14 +129,15 @@ fn key_shares(servers: &[&Server], copies: usize) -> Vec<f64> {
     let mut groups = Vec::from_iter(groups.into_iter().map(weighted));
     // The heaviest group comes first, because the others share what it cannot take.
     groups.sort_by(|a, b| b.0.total_cmp(&a.0));
-    let (mut copies_left, mut weight_left) = (copies as f64, groups.iter().map(|group| group.0).sum::<f64>());
+    let (mut replicas_left, mut weight_left) =
+        (replicas as f64, groups.iter().map(|group| group.0).sum::<f64>());
     let mut shares = vec![1.0; servers.len()];
     for (of_group, group) in groups {
-        let share = (copies_left * of_group / weight_left).min(1.0);
+        let share = (replicas_left * of_group / weight_left).min(1.0);
         for place in group {
             shares[place] = share * weight(place) / of_group;
         }
-        (copies_left, weight_left) = (copies_left - share, weight_left - of_group);
+        (replicas_left, weight_left) = (replicas_left - share, weight_left - of_group);
     }
     shares
 }
@@ -199,12 +200,14 @@ mod tests {
     use crate::status::{notes, problems, text};
 
     /// Each server is its limit in MiB, its zone and its weight.
-    fn cluster(copies: usize, servers: &[(u64, Option<&str>, f64)]) -> Overview {
+    fn cluster(replicas: usize, servers: &[(u64, Option<&str>, f64)]) -> Overview {
         let servers = servers.iter().zip(1..).map(|((mib, zone, weight), number)| {
             json!({"name": format!("web{number}"), "limit_bytes": mib << 20, "zone": zone, "weight": weight, "evictions": 0})
         });
-        from_value(json!({"pools": [{"name": "main", "copies": copies, "servers": Vec::from_iter(servers)}]}))
-            .unwrap()
+        from_value(
+            json!({"pools": [{"name": "main", "copies": replicas, "servers": Vec::from_iter(servers)}]}),
+        )
+        .unwrap()
     }
 
     fn screen(cluster: &Overview) -> String {
@@ -216,7 +219,7 @@ mod tests {
     fn the_server_that_is_full_first_limits_the_capacity() {
         let plain = |mib| (mib, None, 1.0);
         let zoned = |zone| (64, Some(zone), 1.0);
-        for (copies, servers, usable_mib, is_unequal) in [
+        for (replicas, servers, usable_mib, is_unequal) in [
             (2, vec![plain(64); 3], 96, false),
             (2, vec![plain(16), plain(64), plain(64)], 24, true),
             (3, vec![plain(16), plain(64), plain(64)], 16, true),
@@ -225,7 +228,7 @@ mod tests {
             (2, vec![zoned("a"), zoned("b"), zoned("b")], 64, true),
             (2, vec![zoned("a"); 4], 128, false),
         ] {
-            let cluster = cluster(copies, &servers);
+            let cluster = cluster(replicas, &servers);
             let capacity = Capacity::of(&cluster.pools[0]).unwrap();
             assert_eq!(capacity.usable_bytes, usable_mib << 20, "{servers:?}");
             let screen = screen(&cluster);
@@ -250,8 +253,8 @@ mod tests {
 
     #[test]
     fn evictions_in_a_replicated_pool_are_a_note_and_no_problem() {
-        for (copies, evictions, has_note) in [(2, 0, false), (2, 7, true), (1, 7, false)] {
-            let mut cluster = cluster(copies, &[(64, None, 1.0); 3]);
+        for (replicas, evictions, has_note) in [(2, 0, false), (2, 7, true), (1, 7, false)] {
+            let mut cluster = cluster(replicas, &[(64, None, 1.0); 3]);
             cluster.pools[0].servers[1].evictions = Some(evictions);
             let screen = screen(&cluster);
             assert_eq!(screen.contains("evicted on web2"), has_note, "{screen}");

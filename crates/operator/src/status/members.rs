@@ -187,7 +187,7 @@ pub(super) fn cure_of_router(cluster: &Overview, router: &Router) -> Option<Stri
 /// How many replicas a pool can have, if it has fewer machines than its members ask for.
 pub(super) fn replicas_possible(cluster: &Overview, change: &Change, pool: &Pool) -> Option<usize> {
     let own = own(cluster)?;
-    let wanted = change.copies.get(&pool.name).map(|copies| copies.wanted);
+    let wanted = change.copies.get(&pool.name).map(|replicas| replicas.wanted);
     let wanted = wanted.or((own.stage == Stage::Alone).then_some(own.copies))?;
     let servers = pool.servers.iter().filter(|server| !server.leaves).count();
     (servers < wanted).then_some(servers)

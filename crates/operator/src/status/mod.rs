@@ -102,11 +102,11 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out += &format!("Hit rate  {rate} in {}\n", overview::period(cluster));
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
-        let copies = match change.copies.get(&pool.name) {
-            Some(copies) if members::lacks_coordinator(cluster) => {
-                format!("{} replicas, unchecked without a coordinator", copies.wanted)
+        let replicas = match change.copies.get(&pool.name) {
+            Some(replicas) if members::lacks_coordinator(cluster) => {
+                format!("{} replicas, unchecked without a coordinator", replicas.wanted)
             }
-            Some(copies) => format!("{} of {} replicas are in sync", copies.full, copies.wanted),
+            Some(replicas) => format!("{} of {} replicas are in sync", replicas.full, replicas.wanted),
             None if pool.copies > 1 => format!("{} replicas", pool.copies),
             None => "no replicas".to_owned(),
         };
@@ -116,7 +116,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
         );
         out += &paragraph(
             "Pool      ",
-            &format!("{}: {servers}, {copies}{}", pool.name, capacity::summary(pool)),
+            &format!("{}: {servers}, {replicas}{}", pool.name, capacity::summary(pool)),
         );
     }
     out.extend(regions::summaries(cluster).map(|summary| paragraph("Region    ", &summary)));

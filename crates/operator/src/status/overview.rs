@@ -122,11 +122,13 @@ pub(crate) trait Cluster {
 impl Cluster for Overview {
     fn is_settling(&self) -> bool {
         let is_learning = |report: &Report| {
-            let mut copies = report.change.copies.values();
+            let mut replicas = report.change.copies.values();
             report.unready.is_some()
                 || report.change.uninformed
-                || copies.any(|copies| {
-                    copies.full < copies.wanted && copies.unlisted.is_empty() && copies.refusing.is_empty()
+                || replicas.any(|replicas| {
+                    replicas.full < replicas.wanted
+                        && replicas.unlisted.is_empty()
+                        && replicas.refusing.is_empty()
                 })
         };
         let mut servers = self.pools.iter().flat_map(|pool| &pool.servers);

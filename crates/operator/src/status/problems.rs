@@ -63,15 +63,15 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         }
         // While keys move, the new servers are not full yet.
         let possible = members::replicas_possible(cluster, &change, pool);
-        let copies = change
+        let replicas = change
             .copies
             .get(&pool.name)
-            .filter(|copies| copies.full < possible.unwrap_or(copies.wanted));
-        if let Some(copies) =
-            copies.filter(|_| (change.phase == Phase::Steady || has_silent) && !members::is_one_down(cluster))
+            .filter(|replicas| replicas.full < possible.unwrap_or(replicas.wanted));
+        if let Some(replicas) = replicas
+            .filter(|_| (change.phase == Phase::Steady || has_silent) && !members::is_one_down(cluster))
         {
-            let cure = match copies.filling.join(", ") {
-                _ if pool.servers.len() < copies.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
+            let cure = match replicas.filling.join(", ") {
+                _ if pool.servers.len() < replicas.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
                 _ if members::lacks_coordinator(cluster) => NO_REFILL.to_owned(),
                 _ if has_silent => "Bring back the servers that are down, or replace them. Restart no other server.".to_owned(),
                 _ if pool.servers.iter().any(|server| cluster.is_set_aside(&server.name)) => "Repair or replace the server that is slow or unsteady. New values lack their replica there, so restart no other server.".to_owned(),
@@ -83,7 +83,7 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
                 "copies_missing",
                 &format!(
                     "pool {} has {} of {} replicas in sync",
-                    pool.name, copies.full, copies.wanted
+                    pool.name, replicas.full, replicas.wanted
                 ),
                 &cure,
             ));
@@ -153,17 +153,17 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
 /// The cure for missing copies that no refill will make. Only the leading router knows of them.
 fn without_refill(cluster: &Overview, pool: &str) -> Option<String> {
     let names = |of: fn(&Copies) -> &Vec<String>| {
-        let copies = cluster
+        let replicas = cluster
             .reports()
             .filter_map(|(_, report)| report.change.copies.get(pool));
-        let names = BTreeSet::from_iter(copies.flat_map(of).map(String::as_str));
+        let names = BTreeSet::from_iter(replicas.flat_map(of).map(String::as_str));
         (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
     };
-    let refusing = names(|copies| &copies.refusing).map(|names| {
+    let refusing = names(|replicas| &replicas.refusing).map(|names| {
         format!("Replicas cannot be stored on {names}. Run `hearth replace` to put cache-node there, or memcached 1.6.10 or newer without -C.")
     });
     refusing.or_else(|| {
-        let names = names(|copies| &copies.unlisted)?;
+        let names = names(|replicas| &replicas.unlisted)?;
         Some(format!(
             "There is no key list of {names}, so only keys in use get their replicas, and the refill never ends. Run `hearth replace` to \
              put cache-node there, or memcached without -X."

@@ -100,7 +100,7 @@ pub(crate) fn safe_to_stop(cluster: &Overview) -> Readiness {
     if reasons.is_empty() {
         for pool in own_pools(cluster) {
             reasons.extend(refill(cluster, pool));
-            if copies(cluster, pool).next().is_none() {
+            if replicas(cluster, pool).next().is_none() {
                 reasons.push(format!("No router reports the replicas of pool {}.", pool.name));
             }
         }
@@ -130,9 +130,9 @@ fn resize(cluster: &Overview) -> Option<String> {
     }
     let joined = members(cluster).filter(|member| member.stage == Stage::Joined);
     let asked = Vec::from_iter(BTreeSet::from_iter(joined.map(|member| member.copies)));
-    let in_force = copies(cluster, cluster.pools.first()?)
+    let in_force = replicas(cluster, cluster.pools.first()?)
         .next()
-        .map_or(1, |copies| copies.wanted);
+        .map_or(1, |replicas| replicas.wanted);
     let routers = cluster.routers.iter().filter(|it| !cluster.is_restarted(it));
     let have_all_answered = members(cluster).count() == routers.count();
     match asked[..] {
@@ -144,7 +144,7 @@ fn resize(cluster: &Overview) -> Option<String> {
 }
 
 /// What each router counts. Only the router whose write a server has missed knows of that.
-fn copies<'c>(cluster: &'c Overview, pool: &'c Pool) -> impl Iterator<Item = &'c Copies> {
+fn replicas<'c>(cluster: &'c Overview, pool: &'c Pool) -> impl Iterator<Item = &'c Copies> {
     cluster
         .reports()
         .filter_map(|(_, report)| report.change.copies.get(&pool.name))
@@ -167,7 +167,7 @@ fn lacks_items(cluster: &Overview, pool: &Pool, server: &Server) -> bool {
         .reports()
         .flat_map(|(_, report)| &report.invalidations.servers);
     server.restart_unnoticed
-        || copies(cluster, pool).any(|copies| copies.filling.contains(&server.name))
+        || replicas(cluster, pool).any(|replicas| replicas.filling.contains(&server.name))
         || backlogs.any(|it| it.server == server.name && (it.closed || it.pending > 0) && !it.stuck)
 }
 
@@ -195,11 +195,11 @@ fn refill(cluster: &Overview, pool: &Pool) -> Option<String> {
         ));
     }
     // A server that has just returned counts as unreachable until the leading router has seen it.
-    let is_short = |copies: &Copies| copies.full + others.len() < copies.wanted.min(pool.servers.len());
-    let is_unknown = copies(cluster, pool).next().is_none()
+    let is_short = |replicas: &Copies| replicas.full + others.len() < replicas.wanted.min(pool.servers.len());
+    let is_unknown = replicas(cluster, pool).next().is_none()
         && pool.servers.len() > 1
         && cluster.reports().any(|(_, report)| has_just_started(report));
-    (is_unknown || copies(cluster, pool).any(is_short)).then(|| {
+    (is_unknown || replicas(cluster, pool).any(is_short)).then(|| {
         format!(
             "The routers are checking what the servers of pool {} hold.",
             pool.name
@@ -212,7 +212,7 @@ fn names(servers: &[&Server]) -> String {
 }
 
 fn endless_refill(cluster: &Overview, pool: &Pool) -> Option<String> {
-    let mut causes = copies(cluster, pool).flat_map(|it| it.refusing.iter().chain(&it.unlisted));
+    let mut causes = replicas(cluster, pool).flat_map(|it| it.refusing.iter().chain(&it.unlisted));
     Some(format!(
         "The replicas of pool {} cannot get in sync, because {} does not list its keys or take replicas. `hearth status` has the fix.",
         pool.name,
@@ -300,7 +300,7 @@ mod tests {
     const OWN_CHANGE: &str = "/routers/0/report/change";
     const REPORT: &str = "/routers/1/report";
     const CHANGE: &str = "/routers/1/report/change";
-    const COPIES: &str = "/routers/1/report/change/copies/main";
+    const REPLICAS: &str = "/routers/1/report/change/copies/main";
     const MEMBERS: [&str; 3] = [
         "/routers/0/report/member",
         "/routers/1/report/member",
@@ -349,14 +349,14 @@ mod tests {
         let backlog = json!({"invalidations": {"servers": [{"server": "web2", "pending": 3}]}});
         for edit in [
             (SERVER, json!({"restart_unnoticed": true})),
-            (COPIES, json!({"full": 1, "filling": ["web2"]})),
+            (REPLICAS, json!({"full": 1, "filling": ["web2"]})),
             (REPORT, backlog),
         ] {
             check(3, &[edit], ["wait web2", "wait web2"]);
         }
         check(
             3,
-            &[(COPIES, json!({"full": 1}))],
+            &[(REPLICAS, json!({"full": 1}))],
             ["wait checking", "wait checking"],
         );
         let unjoined = json!({"problems": [{"code": "not_joined", "what": "web2 joins"}]});
@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn only_safe_waits_for_a_server_that_is_down_or_lacks_memory() {
         let down = (SERVER, json!({"error": "refused"}));
-        let missing = (COPIES, json!({"full": 1, "filling": ["web2"]}));
+        let missing = (REPLICAS, json!({"full": 1, "filling": ["web2"]}));
         check(3, &[down.clone(), missing], ["ready", "wait web2 is down"]);
         let restarted = (OTHER_SERVER, json!({"restart_unnoticed": true}));
         check(3, &[down, restarted], ["wait items from web2", "wait web3"]);
@@ -388,7 +388,7 @@ mod tests {
             ((POOL, json!({"copies": 1})), "never no replicas"),
             (
                 (
-                    COPIES,
+                    REPLICAS,
                     json!({"full": 1, "filling": ["web1"], "unlisted": ["web2"]}),
                 ),
                 "never web2",
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rolling_change_of_copies_waits_only_after_the_last_machine() {
+    fn a_rolling_change_of_replicas_waits_only_after_the_last_machine() {
         let edits = MEMBERS.map(|member| (member, json!({"copies": 3})));
         check(3, &edits[..1], ["ready", "ready"]);
         check(3, &edits[..2], ["ready", "ready"]);

@@ -15,7 +15,7 @@ pub(super) fn state(cluster: &Overview, change: &Change, pool: &Pool, server: &S
     let is_filling = change
         .copies
         .get(&pool.name)
-        .is_some_and(|copies| copies.filling.contains(&server.name));
+        .is_some_and(|replicas| replicas.filling.contains(&server.name));
     match unused {
         _ if server.error.as_deref().is_some_and(problems::is_at_limit) => "REFUSES",
         _ if server.error.is_some() => "DOWN",

@@ -378,14 +378,14 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
 fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> String {
     let rates = forecast.windows.iter().map(|window| window.hit_rate);
     let worst = rates.fold(forecast.for_good, f64::min);
-    let row = |when: [String; 2], hit_rate: f64, with_copies: Option<f64>| {
+    let row = |when: [String; 2], hit_rate: f64, with_replicas: Option<f64>| {
         let figures = |rate| format!("{} {}", percent(Some(rate)), usual(fleet).cell(rate));
         let mut row = when.to_vec();
         row.extend([
             figures(hit_rate),
             bar((1.0 - hit_rate) / (1.0 - worst).max(f64::EPSILON), BAR),
         ]);
-        row.extend(with_copies.map(figures));
+        row.extend(with_replicas.map(figures));
         row
     };
     let mut head = vec!["gets since", "after", "hits, reads", "database"];

@@ -10,8 +10,8 @@ use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
 use crate::number::{percent, whole};
 use crate::program;
 use crate::record::about::{About, Server};
-use crate::record::copies::{Copies, Layout};
 use crate::record::file::Recorded;
+use crate::record::replicas::{Layout, Replicas};
 use crate::record::{self, Found, Seen};
 use crate::workload::trace::{Op, Trace};
 
@@ -44,7 +44,7 @@ pub(super) struct Evidence {
     pub(super) seen: Vec<Seen>,
     /// The key prefixes that the group numbers in `seen` refer to. Empty if the recording came from a file.
     pub(super) prefixes: Vec<String>,
-    pub(super) copies: usize,
+    pub(super) replicas: usize,
     pub(super) layout: Layout,
     /// Warnings to print with the forecast, about missing or unreliable input.
     pub(super) warnings: Vec<String>,
@@ -66,7 +66,7 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
         trace: Trace::of("the recording", text.as_bytes()).map_err(|error| error.to_string())?,
         seen: text.lines().filter_map(Seen::read).collect(),
         prefixes: record::prefixes(&capture.recordings),
-        copies: replication(capture.copies, &capture.about, &mut warnings)?,
+        replicas: replication(capture.replicas, &capture.about, &mut warnings)?,
         layout: capture.layout,
         about: capture.about,
         warnings,
@@ -74,18 +74,18 @@ pub(super) async fn live(args: &ForecastArgs, servers: &[Observed]) -> Result<Ev
 }
 
 /// The replication factor. Only writes show it, so a recording without any gets the usual one, and a warning.
-fn replication(copies: Copies, about: &About, warnings: &mut Vec<String>) -> Result<usize, String> {
-    let least = copies.least() as usize;
+fn replication(replicas: Replicas, about: &About, warnings: &mut Vec<String>) -> Result<usize, String> {
+    let least = replicas.least() as usize;
     if least > 1 && (about.servers.len() < least || about.servers.iter().any(|server| !server.is_recorded)) {
         return Err(format!(
-            "the servers hold {copies} replicas of each key, and only some of them were recorded. Record all, or run \
+            "the servers hold {replicas} replicas of each key, and only some of them were recorded. Record all, or run \
              `{} forecast` on a member",
             program::name()
         ));
     }
     let unknown =
         "The recording has too few writes to show the number of replicas. The forecast assumes two.";
-    warnings.extend((copies == Copies::Several).then(|| unknown.to_owned()));
+    warnings.extend((replicas == Replicas::Several).then(|| unknown.to_owned()));
     Ok(least)
 }
 
@@ -114,7 +114,7 @@ pub(super) async fn recorded(
     Recorded {
         trace,
         about,
-        copies,
+        replicas,
         layout,
         seen,
         ..
@@ -144,7 +144,7 @@ pub(super) async fn recorded(
         }
     };
     Ok(Evidence {
-        copies: replication(copies, &about, &mut warnings)?,
+        replicas: replication(replicas, &about, &mut warnings)?,
         layout,
         about,
         trace,
@@ -223,7 +223,7 @@ impl Evidence {
         let mut traffic = self
             .traffic()
             .ok_or_else(|| format!("{rows} requests say too little"))?;
-        (traffic.copies, traffic.layout) = (self.copies, self.layout);
+        (traffic.replicas, traffic.layout) = (self.replicas, self.layout);
         let size = |server: &Server| server.memory + server.flash;
         let member = |server: &Server| Member {
             name: server.name.clone(),
@@ -239,7 +239,7 @@ impl Evidence {
             .count();
         let filled = about.sum(|server| server.used) / about.sum(size);
         let filled = (2 * evicting < about.servers.len()).then_some(filled.min(1.0));
-        let replicas = (self.copies as f64).powf(if filled.is_some() {
+        let replicas = (self.replicas as f64).powf(if filled.is_some() {
             1.0
         } else {
             KEPT_REPLICAS_POWER

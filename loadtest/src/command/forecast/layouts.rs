@@ -27,7 +27,7 @@ struct Row {
 pub(super) struct Layouts {
     usual: Usual,
     machines: usize,
-    copies: usize,
+    replicas: usize,
     memory_bytes: u64,
     rows: Vec<Row>,
     /// The change on the command line, and its multiple of the memory.
@@ -80,7 +80,7 @@ impl Layouts {
                 reads: pool.reads_per_second,
             },
             machines: pool.servers.len(),
-            copies: pool.copies,
+            replicas: pool.copies,
             memory_bytes: pool.memory_bytes,
             rows,
             asked,
@@ -94,13 +94,13 @@ impl Layouts {
         fleet: &Fleet,
         planned: Option<&Planned>,
     ) -> Result<Self, NoForecast> {
-        let (machines, copies, asked) = (fleet.members.len(), fleet.traffic.copies, planned.map(asked));
+        let (machines, replicas, asked) = (fleet.members.len(), fleet.traffic.replicas, planned.map(asked));
         let progress = progress("computing", 16);
         let reach = asked.map_or(2.0, |(_, factor)| factor.max(2.0));
         let model = Model::fit_for(fleet, reach, &mut || progress.inc(1))?;
         words::check_match(&evidence.about, fleet, &model).inspect_err(|_| progress.finish_and_clear())?;
         let layouts = Change::ALL.into_iter().filter_map(|change| {
-            let layout = change.layout(machines, copies)?;
+            let layout = change.layout(machines, replicas)?;
             let mut members = resized(&fleet.members, layout.memory);
             if let (Some(Planned::Remove(number)), Change::MachineFewer) = (planned, change) {
                 members.remove(*number);
@@ -110,33 +110,33 @@ impl Layouts {
                 capacity: members[0].capacity,
             };
             members.resize(layout.machines, new);
-            Some((change, members, layout.copies))
+            Some((change, members, layout.replicas))
         });
         let own = asked.filter(|(change, _)| *change == Change::Other);
         let mut layouts = Vec::from_iter(
-            layouts.chain(own.map(|(change, factor)| (change, resized(&fleet.members, factor), copies))),
+            layouts.chain(own.map(|(change, factor)| (change, resized(&fleet.members, factor), replicas))),
         );
         layouts.retain(|(_, members, _)| {
             members
                 .iter()
                 .all(|member| member.capacity.amount() >= SERVER_BYTES_MIN)
         });
-        let rows = for_each(&layouts, |(change, members, copies)| {
+        let rows = for_each(&layouts, |(change, members, replicas)| {
             progress.inc(1);
             let hit_rate = match change {
                 Change::MachineDown => model.with_one_down(),
-                _ => model.level_with(members, *copies),
+                _ => model.level_with(members, *replicas),
             };
             hit_rate.map(|hit_rate| Row {
                 change: *change,
                 hit_rate,
-                is_extrapolated: model.guess(model.room(members, *copies)).is_some(),
+                is_extrapolated: model.guess(model.room(members, *replicas)).is_some(),
             })
         })?;
         progress.finish_and_clear();
         let rooms = layouts
             .iter()
-            .map(|(_, members, copies)| model.room(members, *copies));
+            .map(|(_, members, replicas)| model.room(members, *replicas));
         let mut warnings = evidence.warnings.clone();
         warnings.extend(words::unexplained(&model));
         warnings.extend(words::guessed(fleet, &model, rooms.clone(), "Figures with ~ are"));
@@ -146,7 +146,7 @@ impl Layouts {
         Ok(Self {
             usual: words::usual(fleet),
             machines,
-            copies,
+            replicas,
             memory_bytes,
             rows,
             asked,
@@ -155,14 +155,14 @@ impl Layouts {
     }
 
     fn name(&self, change: Change) -> String {
-        let layout = change.layout(self.machines, self.copies);
+        let layout = change.layout(self.machines, self.replicas);
         match (change, layout) {
             (Change::Now, _) => "now".to_owned(),
             (Change::MachineDown, _) => "one machine down".to_owned(),
             (Change::MachineFewer | Change::MachineMore, Some(layout)) => counted(layout.machines, "machine"),
             (Change::HalfTheMemory, _) => "half the memory".to_owned(),
             (Change::TwiceTheMemory, _) => "twice the memory".to_owned(),
-            (Change::ReplicaFewer | Change::ReplicaMore, Some(layout)) => counted(layout.copies, "replica"),
+            (Change::ReplicaFewer | Change::ReplicaMore, Some(layout)) => counted(layout.replicas, "replica"),
             _ => format!(
                 "{} times the memory",
                 self.asked.map_or(1.0, |(_, factor)| factor)
@@ -231,7 +231,7 @@ impl Layouts {
             "The cluster has {} of {} and {}. Its clients read {} keys a second.",
             counted(self.machines, "machine"),
             bytes(self.memory_bytes),
-            counted(self.copies, "replica"),
+            counted(self.replicas, "replica"),
             whole(self.usual.reads)
         );
         format!(
@@ -247,7 +247,7 @@ impl Layouts {
         let row = |row: &Row| json!({"change": row.change, "hit_rate": row.hit_rate, "database_reads": self.usual.misses(row.hit_rate)});
         let document = json!({
             "machines": self.machines,
-            "copies": self.copies,
+            "copies": self.replicas,
             "memory_bytes": self.memory_bytes,
             "reads_per_second": self.usual.reads,
             "rows": Vec::from_iter(self.rows.iter().map(row)),

@@ -160,7 +160,7 @@ fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
             None => evidence::live(args, &servers).await?,
         };
         let contents = match servers.first() {
-            Some(first) if evidence.copies == 1 && planned.is_none() && args.recording.is_none() => {
+            Some(first) if evidence.replicas == 1 && planned.is_none() && args.recording.is_none() => {
                 first.contents().await
             }
             _ => Err("a recording has no names of keys".to_owned()),
@@ -170,7 +170,7 @@ fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
     let (mut evidence, contents) = observed.map_err(failed)?;
     let fleet = evidence.fleet().map_err(failed)?;
     let answer = match &planned {
-        _ if evidence.copies > 1 => {
+        _ if evidence.replicas > 1 => {
             Layouts::of_recording(&evidence, &fleet, planned.as_ref()).map(|layouts| layouts.text(database))
         }
         Some(planned) => change::answer(&evidence, &fleet, planned, database),

@@ -258,7 +258,7 @@ impl Sizing<'_> {
             .expect("a server");
         let down = fleet.hit_rate - busiest.hits / about.sum(|server| server.gets);
         let restart = self.model.forecast(&Change::Restart(number))?;
-        let copies = match fleet.members.len() {
+        let replicas = match fleet.members.len() {
             1 => "With a replica of each item on a second server, the loss costs nothing.".to_owned(),
             _ => format!(
                 "With two replicas of each item, the loss costs nothing, unless full servers evict replicas. That needs twice the memory. In today's memory, \
@@ -276,7 +276,7 @@ impl Sizing<'_> {
         table.add("the busiest is down".to_owned(), down.max(0.0), Back::Never);
         table
             .below
-            .push(format!("The busiest server is {}. {copies}", busiest.name));
+            .push(format!("The busiest server is {}. {replicas}", busiest.name));
         Ok(table.text())
     }
 

@@ -10,8 +10,8 @@ use super::{sizing, words};
 use crate::command::observe::Contents;
 use crate::forecast::{Change, Fleet, Model};
 use crate::record::about::{About, Server};
-use crate::record::copies::Layout;
 use crate::record::file::Recorded;
+use crate::record::replicas::Layout;
 use crate::record::{Found, Seen};
 use crate::workload::seed::mix;
 use crate::workload::trace::{self, Op, Trace};
@@ -47,7 +47,7 @@ fn evidence() -> Evidence {
         trace: Trace::of("recording", text.as_bytes()).unwrap(),
         seen,
         prefixes: vec!["user:".to_owned(), "page:".to_owned()],
-        copies: 1,
+        replicas: 1,
         layout: Layout::Apart,
         warnings: Vec::new(),
     }
@@ -299,7 +299,7 @@ fn a_forecast_says_whether_the_database_can_take_it() {
 #[test]
 fn a_recording_of_members_gets_the_table_of_layouts() {
     let mut evidence = evidence();
-    (evidence.copies, evidence.layout) = (2, Layout::Members);
+    (evidence.replicas, evidence.layout) = (2, Layout::Members);
     for server in &mut evidence.about.servers {
         (server.memory, server.used, server.items) = (8e6, 3.6e6, 3_000.0);
     }

@@ -82,10 +82,10 @@ fn in_steps(calculation: &Calculation<'_>, steps: Option<Steps>, all: u64) -> St
         return "not even one server is safe".to_owned();
     };
     let (some, pause) = (servers(step), time(pause_seconds));
-    match calculation.copies {
+    match calculation.replicas {
         _ if step == all => format!("{some} in one step"),
         1 => format!("{some} at a time, {pause} apart"),
-        copies if pause_seconds == 0.0 || (step >= copies && !calculation.memory.is_full) => {
+        replicas if pause_seconds == 0.0 || (step >= replicas && !calculation.memory.is_full) => {
             "one server at a time, each when the replicas are in sync".to_owned()
         }
         _ => format!("{some} at a time, {pause} apart and with the replicas in sync"),
@@ -174,14 +174,14 @@ fn assumptions(calculation: &Calculation<'_>) -> Option<String> {
     } = calculation;
     let fatal = table.spare(site.hit_rate).map(|spare| spare / site.reads);
     let fatal = fatal
-        .filter(|fatal| (1.0 / args.from as f64..site.hit_rate).contains(fatal) && calculation.copies == 1);
+        .filter(|fatal| (1.0 / args.from as f64..site.hit_rate).contains(fatal) && calculation.replicas == 1);
     let busiest = match fatal {
         Some(fatal) => format!("no server with over {} of the reads (--busiest)", share(fatal)),
         None => "equally busy servers (--busiest)".to_owned(),
     };
     let is_sized = args.dashboard.bytes.or(args.dashboard.value_size).is_some();
-    let needs_size = (args.from != args.to || calculation.copies > 1) && !is_sized;
-    let has_room = calculation.copies > 1 && !memory.is_full && site.evictions.is_none();
+    let needs_size = (args.from != args.to || calculation.replicas > 1) && !is_sized;
+    let has_room = calculation.replicas > 1 && !memory.is_full && site.evictions.is_none();
     let all = [
         needs_size.then(|| "1 KiB values (--bytes)".to_owned()),
         has_room.then(|| "servers that evict nothing (--evictions)".to_owned()),

@@ -31,7 +31,7 @@ pub(super) struct Cold {
 pub(super) struct Calculation<'a> {
     pub(super) args: &'a ResizeArgs,
     pub(super) site: Dashboard,
-    pub(super) copies: u64,
+    pub(super) replicas: u64,
     pub(super) memory: Memory,
     /// The first has the user's hash, for which all other rows hold too.
     pub(super) cold: Vec<Cold>,
@@ -60,8 +60,8 @@ pub(super) fn servers(number: u64) -> String {
 
 impl<'a> Calculation<'a> {
     pub(super) fn new(args: &'a ResizeArgs, site: Dashboard) -> Result<Self, String> {
-        let (from, to, copies) = (args.from, args.to, args.copies.unwrap_or(1));
-        let copies = args.checked_copies(copies, &format!("--copies {copies}"))?;
+        let (from, to, replicas) = (args.from, args.to, args.copies.unwrap_or(1));
+        let replicas = args.checked_replicas(replicas, &format!("--copies {replicas}"))?;
         if site
             .busiest
             .is_some_and(|busiest| busiest * (from as f64) < ROUNDED)
@@ -79,7 +79,7 @@ impl<'a> Calculation<'a> {
             spread: Spread::of(way.hash),
         }));
         let mut names = Vec::from_iter(ways.into_iter().map(|way| way.name));
-        if args.hash.is_empty() && copies == 1 {
+        if args.hash.is_empty() && replicas == 1 {
             names.push("cold, modulo hashing".to_owned());
             cold.push(Cold {
                 name: "modulo hashing".to_owned(),
@@ -89,11 +89,11 @@ impl<'a> Calculation<'a> {
         let mut calculation = Self {
             args,
             site,
-            copies,
+            replicas,
             memory: Memory::new(
                 args,
                 &site,
-                copies,
+                replicas,
                 (&cold[0].name, &cold[0].spread.movement(from, to)),
             )?,
             cold,
@@ -119,16 +119,16 @@ impl<'a> Calculation<'a> {
 
     /// The share of the items that a cold change loses.
     fn lost_items(&self, spread: &Spread, from: u64, to: u64) -> f64 {
-        match self.copies {
+        match self.replicas {
             1 => spread.movement(from, to).moved,
-            copies => lost_share(from.abs_diff(to), from.max(to), copies),
+            replicas => lost_share(from.abs_diff(to), from.max(to), replicas),
         }
     }
 
     /// The share of the hits that a cold change loses.
     fn lost_hits(&self, spread: &Spread, from: u64, to: u64) -> f64 {
         let (keys, some) = (self.lost_items(spread, from, to), from.abs_diff(to));
-        let lost = match to > from && self.copies == 1 {
+        let lost = match to > from && self.replicas == 1 {
             true => self.site.lost_to_new_servers(keys, some, self.args.from),
             false => self.site.lost_hits(keys, some, self.args.from),
         };
@@ -137,10 +137,10 @@ impl<'a> Calculation<'a> {
 
     /// Adds the hits of keys that have only one replica left, on `some` of `all` servers.
     fn with_last_replicas(&self, lost: f64, some: u64, all: u64) -> f64 {
-        if self.copies == 1 || !self.memory.is_full {
+        if self.replicas == 1 || !self.memory.is_full {
             return lost;
         }
-        let last = some as f64 * self.site.lost_with_last_replicas(self.copies, all);
+        let last = some as f64 * self.site.lost_with_last_replicas(self.replicas, all);
         let share = some as f64 / all as f64;
         let without_replicas = self.site.lost_hits(share, some, self.args.from);
         (lost + last).min(without_replicas.max(lost)).min(1.0)
@@ -154,9 +154,9 @@ impl<'a> Calculation<'a> {
     /// The share of the hits that is lost if `some` of `all` servers restart empty.
     pub(super) fn lost_in_restart(&self, some: u64, all: u64) -> f64 {
         // The busiest server's share includes that of a ring's largest server.
-        let keys = match self.copies == 1 && (self.site.busiest.is_none() || all != self.args.from) {
+        let keys = match self.replicas == 1 && (self.site.busiest.is_none() || all != self.args.from) {
             true => self.cold[0].spread.largest_share(some, all),
-            false => lost_share(some, all, self.copies),
+            false => lost_share(some, all, self.replicas),
         };
         self.with_last_replicas(self.site.lost_hits(keys, some, self.args.from), some, all)
     }
@@ -188,16 +188,16 @@ impl<'a> Calculation<'a> {
     }
 
     fn add_restarts(&mut self) {
-        let (all, copies) = (self.args.from, self.copies);
+        let (all, replicas) = (self.args.from, self.replicas);
         self.add_row(
             "one server restarts empty".to_owned(),
             self.lost_in_restart(1, all),
             1.0,
         );
-        if (2..all).contains(&copies) {
+        if (2..all).contains(&replicas) {
             self.add_row(
-                format!("{copies} restart empty at once"),
-                self.lost_in_restart(copies, all),
+                format!("{replicas} restart empty at once"),
+                self.lost_in_restart(replicas, all),
                 1.0,
             );
         }
@@ -253,13 +253,13 @@ impl<'a> Calculation<'a> {
     /// The items that a warm change copies, and their bytes.
     fn copied(&self) -> [f64; 2] {
         let moved = self.cold[0].spread.movement(self.args.from, self.args.to).moved;
-        let stored = self.site.items * self.copies as f64;
+        let stored = self.site.items * self.replicas as f64;
         let size = stored * self.args.dashboard.item_len(stored, self.args.program.is_none());
         [moved * stored, moved * size.min(self.memory.used_bytes)]
     }
 
     fn in_steps(&self, steps: Steps) -> String {
-        let wait = match (self.copies, steps.pause_seconds) {
+        let wait = match (self.replicas, steps.pause_seconds) {
             (1, pause) => time(pause),
             (_, 0.0) => "until all is well".to_owned(),
             (_, pause) => format!("at least {}", time(pause)),
@@ -285,9 +285,9 @@ impl<'a> Calculation<'a> {
                 advice.extend((to < from).then(|| self.restart_advice(to, self.memory.kept)));
             }
         }
-        advice.push(match self.copies {
+        advice.push(match self.replicas {
             1 => "A server that stays down keeps the database at its worst figure.".to_owned(),
-            copies => format!("{copies} servers that stay down keep the database at its worst figure."),
+            replicas => format!("{replicas} servers that stay down keep the database at its worst figure."),
         });
         advice.push("A cache that is filled only by writes does not recover by itself.".to_owned());
         advice.extend(self.site.ttl_seconds.filter(|_| self.site.has_waves()).map(|ttl| {
@@ -313,7 +313,7 @@ impl<'a> Calculation<'a> {
         };
         if let Some(spare) = self.table.spare(self.site.hit_rate).filter(|spare| *spare >= 0.0) {
             let fatal = spare / self.site.reads;
-            if self.site.busiest.is_none() && self.copies == 1 && fatal < self.site.hit_rate {
+            if self.site.busiest.is_none() && self.replicas == 1 && fatal < self.site.hit_rate {
                 text += &format!(
                     " The loss of one with over {} of the reads overloads the database.",
                     share(fatal)
@@ -331,7 +331,7 @@ impl<'a> Calculation<'a> {
     pub(super) fn replica_advice(&self) -> Option<String> {
         let (need, site) = (self.memory.replicas.as_ref()?, &self.site);
         let more =
-            reads(site.lost_with_last_replicas(self.copies, self.args.from) * site.hit_rate * site.reads);
+            reads(site.lost_with_last_replicas(self.replicas, self.args.from) * site.hit_rate * site.reads);
         Some(match self.memory.is_full {
             true => format!(
                 "{need} They evict replicas, so a stopped machine costs up to {more} more reads a second."
@@ -428,7 +428,7 @@ impl<'a> Calculation<'a> {
             Some(steps) if steps.servers == all => {
                 format!("The database can take a restart of all servers at once {fleet}.")
             }
-            Some(steps) if self.copies > 1 && steps.servers >= self.copies && !self.memory.is_full => {
+            Some(steps) if self.replicas > 1 && steps.servers >= self.replicas && !self.memory.is_full => {
                 format!(
                     "Restart one server at a time, which costs no hit. At the most, restart {} {fleet}.",
                     self.in_steps(steps)
@@ -436,13 +436,13 @@ impl<'a> Calculation<'a> {
             }
             Some(steps) => format!("Restart {} {fleet}.", self.in_steps(steps)),
             None if all != self.args.from => format!("After the change, no restart is safe {fleet}."),
-            None if self.copies > 1 && self.memory.is_full => {
+            None if self.replicas > 1 && self.memory.is_full => {
                 format!("Not even one server may be lost {fleet}. Add memory, so that all replicas fit.")
             }
             None => format!(
                 "Not even one server may be lost {fleet}. Keep replicas (`hearth router --copies {}`), or limit the \
                  misses with `hearth router --protect-database error` (not with Dalli 5).",
-                self.copies + 1
+                self.replicas + 1
             ),
         }
     }

@@ -84,8 +84,8 @@ impl DashboardArgs {
 
     /// Takes the numbers that the user has not given from a running cluster, which is to have `copies` replicas.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
-    pub(super) fn complete(&mut self, pool: &Pool, copies: u64) {
-        let bytes = pool.item_bytes as f64 * copies as f64 / pool.copies.max(1) as f64;
+    pub(super) fn complete(&mut self, pool: &Pool, replicas: u64) {
+        let bytes = pool.item_bytes as f64 * replicas as f64 / pool.copies.max(1) as f64;
         if self.items.is_none() && self.value_size.is_none() {
             self.bytes.get_or_insert(bytes as u64);
         }
@@ -111,7 +111,7 @@ impl DashboardArgs {
         })
     }
 
-    /// The mean length of a key with its value, if the servers hold `stored` items with their copies.
+    /// The mean length of a key with its value, if the servers hold `stored` items with their replicas.
     pub(super) fn item_len(&self, stored: f64, is_cache_node: bool) -> f64 {
         match self.bytes {
             Some(bytes) => item_len(bytes as f64 / stored, is_cache_node),

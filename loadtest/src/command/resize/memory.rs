@@ -49,11 +49,11 @@ pub(super) fn percent_more(factor: f64) -> String {
 }
 
 /// Refuses items that cannot be in `all` bytes of memory.
-fn check(args: &ResizeArgs, site: &Dashboard, copies: u64, all: f64) -> Result<(), String> {
-    let (given, stored) = (&args.dashboard, site.items * copies as f64);
+fn check(args: &ResizeArgs, site: &Dashboard, replicas: u64, all: f64) -> Result<(), String> {
+    let (given, stored) = (&args.dashboard, site.items * replicas as f64);
     let items = match given.bytes {
-        Some(size) if size as f64 > all && copies > 1 => {
-            format!("items of {} with {copies} replicas", number::bytes(size))
+        Some(size) if size as f64 > all && replicas > 1 => {
+            format!("items of {} with {replicas} replicas", number::bytes(size))
         }
         Some(size) if size as f64 > all => format!("items of {} in all", number::bytes(size)),
         None if all < stored * KEY_LEN.max(given.value_size.unwrap_or(0) as f64) => format!(
@@ -62,8 +62,8 @@ fn check(args: &ResizeArgs, site: &Dashboard, copies: u64, all: f64) -> Result<(
             given
                 .value_size
                 .map_or_else(|| "any size".to_owned(), number::bytes),
-            if copies > 1 {
-                format!(" with {copies} replicas")
+            if replicas > 1 {
+                format!(" with {replicas} replicas")
             } else {
                 String::new()
             },
@@ -96,22 +96,22 @@ fn assumptions(args: &ResizeArgs, stored: f64, is_capped: bool) -> String {
 
 impl Memory {
     /// `counted` is the memory that the items take with their replicas, and `all` that of today's servers.
-    fn describe_replicas(&mut self, args: &ResizeArgs, copies: u64, counted: f64, all: Option<f64>) {
-        let (given, times) = (&args.dashboard, copies as f64);
-        let multiple = match copies {
+    fn describe_replicas(&mut self, args: &ResizeArgs, replicas: u64, counted: f64, all: Option<f64>) {
+        let (given, times) = (&args.dashboard, replicas as f64);
+        let multiple = match replicas {
             2 => "twice".to_owned(),
-            _ => format!("{copies} times"),
+            _ => format!("{replicas} times"),
         };
         if self.is_full {
             self.fits = Some(false);
             self.replicas = Some(format!(
-                "{copies} replicas need {multiple} the memory of one, and your servers are full."
+                "{replicas} replicas need {multiple} the memory of one, and your servers are full."
             ));
             return;
         }
         let of_all = all.map_or_else(String::new, |all| format!(" of the {}", bytes(all)));
         let mut text = format!(
-            "{copies} replicas need {}{of_all}, {multiple} the memory of one.",
+            "{replicas} replicas need {}{of_all}, {multiple} the memory of one.",
             bytes(counted)
         );
         if given.bytes.is_some() && given.value_size.is_none() && !given.is_counted {
@@ -131,23 +131,23 @@ impl Memory {
     pub(super) fn new(
         args: &ResizeArgs,
         site: &Dashboard,
-        copies: u64,
+        replicas: u64,
         (hash, movement): (&str, &Movement),
     ) -> Result<Self, String> {
-        let (from, to, stored) = (args.from as f64, args.to as f64, site.items * copies as f64);
+        let (from, to, stored) = (args.from as f64, args.to as f64, site.items * replicas as f64);
         let (all, is_cache_node) = (
             args.memory.map(|memory| memory.0 as f64 * from),
             args.program.is_none(),
         );
-        all.map_or(Ok(()), |all| check(args, site, copies, all))?;
+        all.map_or(Ok(()), |all| check(args, site, replicas, all))?;
         if args.dashboard.bytes.is_some_and(|size| (size as f64) < stored) {
             return Err("--bytes is less than a byte for each item. Give the sum of all servers".to_owned());
         }
         let given = &args.dashboard;
         let is_one_replica = |(all, value): (u64, u64)| (all as f64) < WITH_REPLICAS * stored * value as f64;
-        if copies > 1 && given.bytes.zip(given.value_size).is_some_and(is_one_replica) {
+        if replicas > 1 && given.bytes.zip(given.value_size).is_some_and(is_one_replica) {
             return Err(format!(
-                "--bytes is too small for {copies} replicas of these items. Multiply it by {copies}, or leave it out"
+                "--bytes is too small for {replicas} replicas of these items. Multiply it by {replicas}, or leave it out"
             ));
         }
         let counted = stored * item_bytes(args.dashboard.item_len(stored, is_cache_node), is_cache_node);
@@ -173,13 +173,13 @@ impl Memory {
             replicas: None,
             is_in_doubt: false,
         };
-        if copies > 1 {
-            memory.describe_replicas(args, copies, counted, all);
+        if replicas > 1 {
+            memory.describe_replicas(args, replicas, counted, all);
         }
         if to > from {
             let evicting = ((filled.unwrap_or(1.0) - EVICTING.0) / (EVICTING.1 - EVICTING.0)).clamp(0.0, 1.0);
             // Each replica evicts on its own, and each gains from the new memory.
-            let best = site.best_hit_rate((to / from).powf(copies as f64));
+            let best = site.best_hit_rate((to / from).powf(replicas as f64));
             let gain = evicting * (best - site.hit_rate).max(0.0);
             memory.lasting_hit_rate[1] += gain;
             let best = share(site.hit_rate + gain);

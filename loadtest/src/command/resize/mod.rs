@@ -105,8 +105,8 @@ impl ResizeArgs {
             )));
         }
         self.memory.get_or_insert(Bytes(pool.memory_bytes));
-        let copies = *self.copies.get_or_insert(pool.copies as u64);
-        self.dashboard.complete(&pool, copies);
+        let replicas = *self.copies.get_or_insert(pool.copies as u64);
+        self.dashboard.complete(&pool, replicas);
         // An example would start servers beside those that run, on what is probably a production machine.
         self.dashboard.no_run |= !self.dry_run;
         Ok(())
@@ -137,16 +137,16 @@ impl ResizeArgs {
     }
 
     /// Returns `copies` if the other options allow as many. `source` says who asks for them.
-    fn checked_copies(&self, copies: u64, source: &str) -> Result<u64, String> {
-        if copies > self.from.min(self.to) {
+    fn checked_replicas(&self, replicas: u64, source: &str) -> Result<u64, String> {
+        if replicas > self.from.min(self.to) {
             return Err(format!(
-                "{source} needs {copies} or more servers in --from and in --to"
+                "{source} needs {replicas} or more servers in --from and in --to"
             ));
         }
-        if copies > 1 && self.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
+        if replicas > 1 && self.hash.iter().any(|hash| *hash != HashKind::Rendezvous) {
             return Err(format!("{source} places the keys by itself. Leave out --hash"));
         }
-        Ok(copies)
+        Ok(replicas)
     }
 
     fn name(&self) -> String {
@@ -208,7 +208,7 @@ fn of_trace(args: &ResizeArgs, plan: &Plan<'_>) -> Result<Exit, Exit> {
     })?;
     if args.json {
         let facts = json!({
-            "copies": plan.copies,
+            "copies": plan.replicas,
             "memory_bytes": plan.memory_bytes,
             "program": plan.program.as_ref().map(|path| path.to_string_lossy()),
             "trace": plan.trace,
@@ -254,7 +254,7 @@ fn of_site(args: &ResizeArgs, calculation: &Calculation<'_>) -> Result<Exit, Exi
     }
     let site = &calculation.site;
     let mut facts = json!({
-        "copies": calculation.copies,
+        "copies": calculation.replicas,
         "memory_bytes": args.memory.map(|memory| memory.0),
         "program": args.program.as_ref().map(|path| path.to_string_lossy()),
         "trace": null,

@@ -11,8 +11,8 @@ use crate::model::item::OVERHEAD_BYTES_MAX;
 use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
-use crate::record::copies::{Copies, Layout};
 use crate::record::file::Recorded;
+use crate::record::replicas::{Layout, Replicas};
 use crate::runner::recorded_memory_bytes;
 use crate::scenario::Scenario;
 use crate::workload::trace::{Op, Trace};
@@ -46,8 +46,8 @@ pub(super) struct Plan<'a> {
     layout: Layout,
     pub(super) trace: String,
     pub(super) requests: u64,
-    pub(super) copies: u64,
-    pub(super) recorded_copies: Copies,
+    pub(super) replicas: u64,
+    pub(super) recorded_replicas: Replicas,
     pub(super) memory_bytes: u64,
     /// The server to start instead of cache-node.
     pub(super) program: Option<PathBuf>,
@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
             None => (Path::new(PACKAGED_TRACE), PACKAGED_REQUESTS),
         };
         let recorded = Recorded::open(path, Some(limit)).map_err(|error| error.to_string())?;
-        let (trace, copies) = (&recorded.trace, copies(args, recorded.copies)?);
+        let (trace, replicas) = (&recorded.trace, replicas(args, recorded.replicas)?);
         let requests = trace.rows.len() as u64;
         if requests < REQUESTS_MIN {
             return Err(format!(
@@ -86,7 +86,7 @@ impl<'a> Plan<'a> {
             recorded.about.as_ref().is_some_and(evicts) && (args.dry_run || is_installed(program))
         });
         let program = args.program.clone().or(recorded_program);
-        let items = copies * item_bytes(trace);
+        let items = replicas * item_bytes(trace);
         let memory_bytes = args.memory.map_or_else(
             || usual_memory(args, program.is_none(), &recorded, items),
             |memory| memory.0,
@@ -105,14 +105,14 @@ impl<'a> Plan<'a> {
         Ok(Self {
             args,
             // Who asks what replicas would do to the hit rate, would run members.
-            layout: match args.from == args.to && copies > 1 && recorded.copies == Copies::One {
+            layout: match args.from == args.to && replicas > 1 && recorded.replicas == Replicas::One {
                 true => Layout::Members,
                 false => recorded.layout,
             },
             trace: path.display().to_string(),
             requests,
-            copies,
-            recorded_copies: recorded.copies,
+            replicas,
+            recorded_replicas: recorded.replicas,
             memory_bytes,
             program,
             is_recording: !recorded.seen.is_empty(),
@@ -129,7 +129,7 @@ impl<'a> Plan<'a> {
     pub(super) fn hash(&self) -> HashKind {
         let recorded = self.about.as_ref().and_then(|about| about.hash);
         recorded
-            .filter(|_| self.copies == 1)
+            .filter(|_| self.replicas == 1)
             .unwrap_or(HashKind::Rendezvous)
     }
 
@@ -151,7 +151,7 @@ impl<'a> Plan<'a> {
         way.scenario(
             self.args,
             &settings,
-            (self.copies, self.layout),
+            (self.replicas, self.layout),
             self.memory_bytes,
             self.program.as_deref(),
         )
@@ -258,10 +258,10 @@ impl<'a> Plan<'a> {
                 self.args.from
             ));
         }
-        if self.recorded_copies != Copies::One {
+        if self.recorded_replicas != Replicas::One {
             notes.push(format!(
                 "The recorded servers hold {} replicas of each key, and those of the runs hold {}.",
-                self.recorded_copies, self.copies
+                self.recorded_replicas, self.replicas
             ));
         }
         let share = about.share_of_keys();
@@ -290,17 +290,17 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The copies of each key in the runs: those of `--copies`, or else the recorded ones.
-fn copies(args: &ResizeArgs, recorded: Copies) -> Result<u64, String> {
+/// The replicas of each key in the runs: those of `--copies`, or else the recorded ones.
+fn replicas(args: &ResizeArgs, recorded: Replicas) -> Result<u64, String> {
     match (args.copies, recorded) {
-        (Some(copies), _) => args.checked_copies(copies, &format!("--copies {copies}")),
-        (None, Copies::Several) => {
+        (Some(replicas), _) => args.checked_replicas(replicas, &format!("--copies {replicas}")),
+        (None, Replicas::Several) => {
             let why = "the recorded servers hold replicas of each key, and the recording does not show how many. Add --copies N";
             Err(why.to_owned())
         }
-        (None, copies) => args.checked_copies(
-            copies.least().into(),
-            &format!("a recording with {copies} replicas"),
+        (None, replicas) => args.checked_replicas(
+            replicas.least().into(),
+            &format!("a recording with {replicas} replicas"),
         ),
     }
 }

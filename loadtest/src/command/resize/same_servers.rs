@@ -10,13 +10,17 @@ use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
 use crate::number::{bytes, count, percent};
 use crate::program;
-use crate::record::copies::Copies;
+use crate::record::replicas::Replicas;
 use crate::report::compare::Comparison;
 use crate::report::page;
 
 fn name(plan: &Plan<'_>) -> String {
-    let plural = if plan.copies == 1 { "" } else { "s" };
-    format!("{} and {} replica{plural}", bytes(plan.memory_bytes), plan.copies)
+    let plural = if plan.replicas == 1 { "" } else { "s" };
+    format!(
+        "{} and {} replica{plural}",
+        bytes(plan.memory_bytes),
+        plan.replicas
+    )
 }
 
 pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
@@ -26,7 +30,9 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
         memory: args
             .memory
             .filter(|_| !changed.names_servers() && args.copies.is_some()),
-        copies: args.copies.filter(|_| changed.recorded_copies == Copies::Several),
+        copies: args
+            .copies
+            .filter(|_| changed.recorded_replicas == Replicas::Several),
         ..args.clone()
     };
     let before = Plan::new(&as_before).map_err(wrong)?;
@@ -80,9 +86,9 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
         page::of_comparison(&answer.groups, &comparison)
     })?;
     if args.json {
-        let side = |plan: &Plan<'_>, hit_rate, reads| json!({"copies": plan.copies, "memory_bytes": plan.memory_bytes, "hit_rate": hit_rate, "database_reads": reads});
+        let side = |plan: &Plan<'_>, hit_rate, reads| json!({"copies": plan.replicas, "memory_bytes": plan.memory_bytes, "hit_rate": hit_rate, "database_reads": reads});
         let facts = json!({
-            "copies": changed.copies,
+            "copies": changed.replicas,
             "memory_bytes": changed.memory_bytes,
             "trace": changed.trace,
             "requests": changed.requests,

@@ -14,7 +14,7 @@ use crate::model::limits::Dashboard;
 use crate::model::scale::Purpose;
 use crate::model::site::mean_life;
 use crate::number::{count, percent, short_count, whole};
-use crate::record::copies::Layout;
+use crate::record::replicas::Layout;
 use crate::runner::{self, Meter, Prepared};
 use crate::scenario::{KEYS_MAX, NODES_MAX, Scenario};
 use crate::workload::fit::{ALPHA, Cause, Fit, Numbers};
@@ -47,7 +47,7 @@ pub(super) struct Site<'a> {
     args: &'a ResizeArgs,
     numbers: Numbers,
     fit: Fit,
-    copies: u64,
+    replicas: u64,
     pub(super) memory_bytes: u64,
     /// The size of a value in the runs. On full servers, it is that with which the items fill the memory.
     value_len: f64,
@@ -65,7 +65,7 @@ impl<'a> Site<'a> {
         calculation: &Calculation<'_>,
         meter: Arc<Meter>,
     ) -> Result<Self, String> {
-        let (given, copies) = (&args.dashboard, calculation.copies);
+        let (given, replicas) = (&args.dashboard, calculation.replicas);
         let Dashboard {
             items,
             reads,
@@ -79,9 +79,9 @@ impl<'a> Site<'a> {
         if items > KEYS_MAX as f64 || !(1.0..=READS_MAX).contains(&reads) {
             return Err("the site is too large or too quiet".to_owned());
         }
-        let per_server = |servers: u64| items * copies as f64 / servers as f64;
+        let per_server = |servers: u64| items * replicas as f64 / servers as f64;
         let (is_cache_node, memory) = (args.program.is_none(), args.memory.map(|memory| memory.0 as f64));
-        let value_len = (given.item_len(items * copies as f64, is_cache_node) - KEY_LEN).max(0.0);
+        let value_len = (given.item_len(items * replicas as f64, is_cache_node) - KEY_LEN).max(0.0);
         let each = item_bytes(KEY_LEN + value_len, is_cache_node);
         let jitter = if is_cache_node {
             Config::default().ttl_jitter
@@ -111,7 +111,7 @@ impl<'a> Site<'a> {
             args,
             numbers,
             fit,
-            copies,
+            replicas,
             memory_bytes: memory as u64,
             value_len: match fit.cause {
                 Cause::Evictions => filling,
@@ -135,7 +135,7 @@ impl<'a> Site<'a> {
         let reads = self.sample_reads()?;
         // A quarter of the reads have twice the error, which the correction removes.
         let has_time = needed / 4.0 <= reads * REAL_BEFORE_SECONDS.1;
-        let items = self.numbers.items * self.copies as f64 * reads / self.numbers.reads;
+        let items = self.numbers.items * self.replicas as f64 * reads / self.numbers.reads;
         let can_store = self.fit.cause != Cause::Evictions || items <= REAL_EVICTING_ITEMS;
         if !self.is_simulated && REAL_READS.contains(&reads) && has_time && can_store {
             self.before_seconds = (needed / reads)
@@ -234,7 +234,7 @@ impl<'a> Site<'a> {
         way.scenario(
             self.args,
             &settings,
-            (self.copies, Layout::Apart),
+            (self.replicas, Layout::Apart),
             self.memory_bytes,
             program,
         )

@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster::HashKind;
 
 use super::ResizeArgs;
-use crate::record::copies::Layout;
+use crate::record::replicas::Layout;
 use crate::scenario::{self, Overrides, Scenario};
 
 /// One way to change the servers.
@@ -55,7 +55,7 @@ impl Way {
         &self,
         args: &ResizeArgs,
         settings: &str,
-        (copies, layout): (u64, Layout),
+        (replicas, layout): (u64, Layout),
         memory_bytes: u64,
         program: Option<&Path>,
     ) -> Result<Scenario, String> {
@@ -78,7 +78,7 @@ impl Way {
             [cluster]
             nodes = {from}
             members = {has_members}
-            copies = {copies}
+            copies = {replicas}
             router = {{ warm = {is_warm} }}
             hash = "{hash}"
             node = {{ memory = "{mebibytes}MiB"{program} }}"#,

@@ -21,7 +21,7 @@ pub(super) enum Shape {
     Elsewhere,
     /// The router did not store any of the test keys.
     NothingStored,
-    /// Keys have differing numbers of copies, so the cluster fits none of the other topologies.
+    /// Keys have differing numbers of replicas, so the cluster fits none of the other topologies.
     Mixed,
 }
 
@@ -57,8 +57,8 @@ pub(super) struct Finding {
     pub(super) sentence: String,
     /// One sentence for each problem found.
     pub(super) problems: Vec<String>,
-    /// Maps a number of copies to the number of keys with that many. Two addresses of one server count once.
-    pub(super) copies: BTreeMap<usize, usize>,
+    /// Maps a number of replicas to the number of keys with that many. Two addresses of one server count once.
+    pub(super) replicas: BTreeMap<usize, usize>,
     /// A message confirming that every key is on the node that the `--hash` option predicts.
     pub(super) hash_agreement: Option<String>,
 }
@@ -70,21 +70,21 @@ pub(super) fn judge(seen: &Seen, placement: Option<&Placement>) -> Finding {
         .filter(|index| seen.nodes[*index].same_as == Some(*index) && seen.nodes[*index].problem.is_none())
         .collect();
     let stored: Vec<usize> = (0..seen.keys).filter(|key| seen.was_stored[*key]).collect();
-    let mut copies: BTreeMap<usize, usize> = BTreeMap::new();
+    let mut replicas: BTreeMap<usize, usize> = BTreeMap::new();
     for key in &stored {
         let held = distinct
             .iter()
             .filter(|node| seen.nodes[**node].holds[*key])
             .count();
-        *copies.entry(held).or_default() += 1;
+        *replicas.entry(held).or_default() += 1;
     }
     let used: Vec<usize> = distinct
         .iter()
         .copied()
         .filter(|node| seen.nodes[*node].keys() > 0)
         .collect();
-    let (shape, sentence) = shape(seen, &copies, &distinct, &used);
-    let mut problems = problems(seen, &copies, shape, &used);
+    let (shape, sentence) = shape(seen, &replicas, &distinct, &used);
+    let mut problems = problems(seen, &replicas, shape, &used);
     let mut hash_agreement = None;
     match placement.map(|placement| agreement(seen, placement, &stored)) {
         Some(Ok(text)) => hash_agreement = Some(text),
@@ -95,14 +95,14 @@ pub(super) fn judge(seen: &Seen, placement: Option<&Placement>) -> Finding {
         shape,
         sentence,
         problems,
-        copies,
+        replicas,
         hash_agreement,
     }
 }
 
 fn shape(
     seen: &Seen,
-    copies: &BTreeMap<usize, usize>,
+    replicas: &BTreeMap<usize, usize>,
     distinct: &[usize],
     used: &[usize],
 ) -> (Shape, String) {
@@ -117,8 +117,8 @@ fn shape(
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let held: Vec<usize> = copies.keys().copied().filter(|held| *held > 0).collect();
-    match (held.as_slice(), copies.get(&0).copied().unwrap_or(0)) {
+    let held: Vec<usize> = replicas.keys().copied().filter(|held| *held > 0).collect();
+    match (held.as_slice(), replicas.get(&0).copied().unwrap_or(0)) {
         ([], _) => (
             Shape::Elsewhere,
             format!("none of the {keys} keys the router stored is on any of these nodes"),
@@ -151,7 +151,7 @@ fn shape(
             ),
         ),
         _ => {
-            let list: Vec<String> = copies
+            let list: Vec<String> = replicas
                 .iter()
                 .map(|(held, keys)| match held {
                     0 => format!("{} on none", count(*keys as u64)),
@@ -164,7 +164,7 @@ fn shape(
     }
 }
 
-fn problems(seen: &Seen, copies: &BTreeMap<usize, usize>, shape: Shape, used: &[usize]) -> Vec<String> {
+fn problems(seen: &Seen, replicas: &BTreeMap<usize, usize>, shape: Shape, used: &[usize]) -> Vec<String> {
     let mut problems = Vec::new();
     let number = |n: usize| count(n as u64);
     for (index, node) in seen.nodes.iter().enumerate() {
@@ -215,7 +215,7 @@ fn problems(seen: &Seen, copies: &BTreeMap<usize, usize>, shape: Shape, used: &[
             number(seen.stored - seen.read_back - seen.wrong)
         ));
     }
-    if let (Some(missing), Shape::Mixed) = (copies.get(&0), shape) {
+    if let (Some(missing), Shape::Mixed) = (replicas.get(&0), shape) {
         problems.push(format!(
             "{} keys are on none of these nodes: is one not listed, or do replicas expire at once?",
             number(*missing)
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_decide_the_shape() {
+    fn replicas_decide_the_shape() {
         check(
             &cluster_of(&["##..", "..#.", "...#"]),
             Shape::Sharded,

@@ -241,7 +241,7 @@ fn json(seen: &Seen, finding: &Finding) -> serde_json::Value {
     serde_json::json!({
         "verdict": finding.shape.slug(), "sentence": finding.sentence, "problems": finding.problems,
         "keys": seen.keys, "stored": seen.stored, "read_back": seen.read_back, "wrong_values": seen.wrong,
-        "copies": finding.copies, "hash_agreement": finding.hash_agreement,
+        "copies": finding.replicas, "hash_agreement": finding.hash_agreement,
         "router": {"address": seen.router_address.to_string(), "version": seen.router_version}, "nodes": nodes,
     })
 }

@@ -220,7 +220,7 @@ impl Trace {
                 value_lens.push(self.keys.value_len(key));
             }
         }
-        let copies = |row: &Row| {
+        let replicas = |row: &Row| {
             let row = *row;
             (0..times).map(move |copy| Row {
                 key: row.key * times + copy,
@@ -228,7 +228,7 @@ impl Trace {
             })
         };
         Ok(Self {
-            rows: self.rows.iter().flat_map(copies).collect(),
+            rows: self.rows.iter().flat_map(replicas).collect(),
             keys: KeySpace::listed(bytes, ends, value_lens),
             name: self.name,
         })

@@ -462,7 +462,7 @@ impl Losses {
         is_empty && self.outages.contains_key(server)
     }
 
-    /// The keys that are lost with these servers, because their other copies are lost or away too.
+    /// The keys that are lost with these servers, because their other replicas are lost or away too.
     fn keys_of(&mut self, scene: &Scene<'_>, reports: &[&Report<'_>]) -> Keys {
         let addresses = reports.iter().map(|report| report.server.address.clone());
         let mut lost = Vec::from_iter(addresses);

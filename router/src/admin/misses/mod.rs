@@ -321,7 +321,10 @@ impl<'e> Explainer<'e> {
         }
         progress.phase != Phase::Steady
             || progress.unclean > 0
-            || progress.copies.values().any(|copies| !copies.filling.is_empty())
+            || progress
+                .replicas
+                .values()
+                .any(|replicas| !replicas.filling.is_empty())
             || pending.iter().any(|status| status.depth > 0 && !status.is_closed)
             || self
                 .losses

@@ -85,14 +85,14 @@ struct Evidence {
 }
 
 /// The replicas of each key.
-fn copies(view: &PoolView) -> usize {
+fn replicas(view: &PoolView) -> usize {
     let most = view.pool.servers.len();
-    view.rings.first().map_or(most, |ring| ring.copies().min(most))
+    view.rings.first().map_or(most, |ring| ring.replicas().min(most))
 }
 
 /// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
 fn is_modelled(admin: &Admin, view: &PoolView) -> bool {
-    copies(view) > 1 || admin.member.is_some()
+    replicas(view) > 1 || admin.member.is_some()
 }
 
 /// Adds up the reads of all routers. One that has left the cluster has no clients.
@@ -144,7 +144,7 @@ impl Evidence {
             }
         });
         let samples = samples.collect::<Result<Vec<_>, _>>()?;
-        Ok(Model::new(copies(view), &self.reads, &samples))
+        Ok(Model::new(replicas(view), &self.reads, &samples))
     }
 
     /// The field `memory` of a pool in `GET /status`.
@@ -240,7 +240,7 @@ pub(super) async fn of_cluster(
             servers: servers
                 .map(|server| format!("{}={}", server.name, server.address))
                 .collect(),
-            copies: copies(view),
+            copies: replicas(view),
         });
         match Evidence::of(&admin.shared, view, &reads).await {
             Ok(evidence) => evidence.describe(&admin, &recorder, view, &mut pool).await,

@@ -18,7 +18,7 @@ const SKEWED_BELOW: f64 = 0.8;
 const FADING: f64 = -0.4;
 /// Full servers evict the replica that is seldom read, so the memory of a key grows only with this power of the
 /// replication factor. With more machines, a key's second replica is read even less.
-const OF_COPIES: f64 = 0.65;
+const OF_REPLICAS: f64 = 0.65;
 const OF_MACHINES: f64 = 1.1;
 /// A hit at the second server shows a key with one replica. A machine that stops costs this many hits for each of them.
 const LOST_PER_LATER_HIT: f64 = 0.75;
@@ -29,7 +29,7 @@ const SAMPLED_MIN: f64 = 100.0;
 #[derive(Debug, Clone)]
 pub(super) struct Model {
     machines: usize,
-    copies: usize,
+    replicas: usize,
     misses: f64,
     /// The misses that enough memory would avoid.
     avoidable: f64,
@@ -41,9 +41,9 @@ pub(super) struct Model {
 impl Model {
     /// `servers` has the sample of each server of the pool.
     #[expect(clippy::cast_precision_loss, reason = "a few servers")]
-    pub(super) fn new(copies: usize, reads: &Reads, servers: &[&Lately]) -> Self {
+    pub(super) fn new(replicas: usize, reads: &Reads, servers: &[&Lately]) -> Self {
         let sum = |of: &dyn Fn(&Lately) -> f64| servers.iter().map(|server| of(server)).sum::<f64>();
-        let (asked, misses) = (copies.min(2) as f64, 1.0 - reads.hit_rate());
+        let (asked, misses) = (replicas.min(2) as f64, 1.0 - reads.hit_rate());
         let (all, unavoidable) = (sum(&|one| one.all), sum(&|one| one.unavoidable));
         // Without evictions, later hits come from slow or restarted servers.
         let later_hits = match all > unavoidable {
@@ -60,13 +60,13 @@ impl Model {
         let avoidable = (misses - scale * unavoidable / asked).min(scale * (all - unavoidable) / asked);
         Self {
             machines: servers.len(),
-            copies,
+            replicas,
             misses,
             avoidable: avoidable.clamp(0.0, misses),
             lru: Curve(lru.collect()),
-            lost_with_machine: match copies {
+            lost_with_machine: match replicas {
                 1 => reads.hit_rate() * reads.busiest(),
-                _ => LOST_PER_LATER_HIT * later_hits / (copies - 1) as f64,
+                _ => LOST_PER_LATER_HIT * later_hits / (replicas - 1) as f64,
             },
         }
     }
@@ -85,14 +85,14 @@ impl Model {
         // The store may evict items that an LRU cache would keep, or keep most of them.
         let is_like_lru = today > self.avoidable / 2.0 && self.avoidable > today / 4.0;
         let avoidable = if factor < 1.0 {
-            let per_lru_miss = match self.copies {
+            let per_lru_miss = match self.replicas {
                 1 if is_like_lru => (self.avoidable / today).clamp(PER_LRU_MISS.0, 1.0),
                 _ => self.per_lru_miss([0.25, 0.5, 1.0]),
             };
             self.avoidable + per_lru_miss * (then - today)
         } else if today <= self.avoidable / 2.0 {
             self.avoidable / (factor * factor)
-        } else if self.copies == 1 || !is_like_lru {
+        } else if self.replicas == 1 || !is_like_lru {
             self.avoidable * then / today
         } else {
             let gained = self.per_lru_miss([0.5, 1.0, 1.5]) * factor.powf(FADING) * (today - then);
@@ -107,20 +107,20 @@ impl Model {
         let Layout {
             machines,
             memory,
-            copies,
+            replicas,
             ..
-        } = change.layout(self.machines, self.copies)?;
+        } = change.layout(self.machines, self.replicas)?;
         if change == Change::MachineDown {
             return Some((1.0 - self.misses - self.lost_with_machine).max(0.0));
         }
-        let of_machines = if copies > 1 { OF_MACHINES } else { 1.0 };
+        let of_machines = if replicas > 1 { OF_MACHINES } else { 1.0 };
         // Until servers evict, each key has all its replicas.
-        let of_copies = match self.avoidable > 0.0 || copies < self.copies {
-            true => OF_COPIES,
+        let of_copies = match self.avoidable > 0.0 || replicas < self.replicas {
+            true => OF_REPLICAS,
             false => 1.0,
         };
         let factor = (machines as f64 / self.machines as f64).powf(of_machines)
-            * (self.copies as f64 / copies as f64).powf(of_copies);
+            * (self.replicas as f64 / replicas as f64).powf(of_copies);
         Some(self.with_memory(memory * factor))
     }
 }

@@ -110,9 +110,9 @@ mod tests {
     use super::{Address, KeyRing, Moves, Need};
     use crate::route::tree::Config;
 
-    fn ring((names, copies): (&str, usize)) -> Arc<KeyRing> {
+    fn ring((names, replicas): (&str, usize)) -> Arc<KeyRing> {
         let servers = Vec::from_iter(names.chars().map(|name| format!("{name}:1")));
-        let pool = json!({"servers": servers, "hash": "rendezvous", "copies": copies});
+        let pool = json!({"servers": servers, "hash": "rendezvous", "copies": replicas});
         let config = Config::for_tests(json!({"pools": {"p": pool}, "route": "PoolRoute|p"})).unwrap();
         Arc::clone(config.pools[0].ring().unwrap())
     }

@@ -102,7 +102,7 @@ pub(crate) struct Source {
 
 /// The result of copying one list of keys.
 #[derive(Debug, Default)]
-struct Copies {
+struct Pass {
     /// The number of keys to copy that no earlier pass over the server's key list had returned.
     new: usize,
     copied: u64,
@@ -139,23 +139,23 @@ impl Source {
     /// left.
     pub(crate) async fn copy(self) -> Outcome {
         let name = &self.server.name;
-        let copies = match self.copy_lists().await {
+        let pass = match self.copy_lists().await {
             Err(InspectError::Refused(why)) => self.copy_without_list(why).await,
-            copies => copies,
+            pass => pass,
         };
-        match copies {
-            Ok(Copies {
+        match pass {
+            Ok(Pass {
                 failure: Some(why), ..
             }) => Outcome::Failed(why),
-            Ok(Copies {
+            Ok(Pass {
                 are_refused: true, ..
             }) => Outcome::Refused("a server does not accept migrated items".to_owned()),
-            Ok(Copies {
+            Ok(Pass {
                 overrun: Some(name), ..
             }) => Outcome::Refused(format!(
                 "{name} evicts items before it has written them to its disk"
             )),
-            Ok(Copies { copied, .. }) => {
+            Ok(Pass { copied, .. }) => {
                 if !self.copying.is_stopped() {
                     info!(
                         server = name,
@@ -176,10 +176,10 @@ impl Source {
 
     /// Does what is possible after the server has refused its key list with the reply `why`. During a change, it waits
     /// until the keys in use have moved.
-    async fn copy_without_list(&self, why: String) -> Result<Copies, InspectError> {
+    async fn copy_without_list(&self, why: String) -> Result<Pass, InspectError> {
         learn(&self.server, Lack::KeyLists, true);
         if unlisted::is_empty(&self.shared, &self.server).await? {
-            return Ok(Copies::default());
+            return Ok(Pass::default());
         }
         if self.epoch.is_some() && !self.is_refused_by_a_new_server().await {
             unlisted::await_reads(&self.shared, &self.allowance.hits, &self.copying).await;
@@ -293,15 +293,15 @@ impl Source {
         Ok(())
     }
 
-    async fn copy_lists(&self) -> Result<Copies, InspectError> {
+    async fn copy_lists(&self) -> Result<Pass, InspectError> {
         let moves = self.moves();
         if moves.targets() == 0 {
-            return Ok(Copies::default());
+            return Ok(Pass::default());
         }
         let Some((_, stats)) = self.visit().await? else {
-            return Ok(Copies {
+            return Ok(Pass {
                 are_refused: true,
-                ..Copies::default()
+                ..Pass::default()
             });
         };
         let lanes = (CONNECTIONS_MAX / 2 / (moves.targets() + 1)).clamp(1, LANES_MAX);
@@ -309,7 +309,7 @@ impl Source {
         let _permits = tokio::select! {
             biased;
             permits = self.allowance.connections.acquire_many(u32::try_from(connections).unwrap_or(1)) => permits,
-            () = self.copying.stopped() => return Ok(Copies::default()),
+            () = self.copying.stopped() => return Ok(Pass::default()),
         };
         let is_exact = stats.contains_key("contents_id");
         let mut seen = (!is_exact).then(|| Seen::for_items(self.copying.items()));
@@ -318,22 +318,20 @@ impl Source {
             // An abandoned placeholder on the new server makes its key look already copied, so
             // another pass is needed after it expires.
             let has_placeholders = !self.moving.placeholders_are_over();
-            let mut copies = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
-            (copied, lists) = (copied + copies.copied, lists + 1);
+            let mut pass = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
+            (copied, lists) = (copied + pass.copied, lists + 1);
             // Any of the copies may have been evicted, so the next pass offers all keys again.
-            copies
-                .overrun
-                .take_if(|_| copies.copied <= copied / OVERRUN_SHARE);
-            let is_last = copies.failure.is_some() || copies.are_refused || self.copying.is_stopped();
+            pass.overrun.take_if(|_| pass.copied <= copied / OVERRUN_SHARE);
+            let is_last = pass.failure.is_some() || pass.are_refused || self.copying.is_stopped();
             // With too many keys to remember, a second pass offers all of them to their new servers again.
             let has_forgotten = seen.as_ref().is_some_and(Seen::is_overfull);
-            let is_whole = is_exact || (copies.new == 0 || has_forgotten) && lists > 1;
+            let is_whole = is_exact || (pass.new == 0 || has_forgotten) && lists > 1;
             let has_placeholders = has_placeholders || !self.moving.placeholders_are_over();
-            if is_last || is_whole && !has_placeholders && copies.overrun.is_none() || lists == LISTS_MAX {
-                return Ok(Copies { copied, ..copies });
+            if is_last || is_whole && !has_placeholders && pass.overrun.is_none() || lists == LISTS_MAX {
+                return Ok(Pass { copied, ..pass });
             }
-            is_first = has_placeholders || has_forgotten || copies.overrun.is_some();
-            if lists == 1 && !is_exact && copies.is_short {
+            is_first = has_placeholders || has_forgotten || pass.overrun.is_some();
+            if lists == 1 && !is_exact && pass.is_short {
                 tokio::select! {
                     biased;
                     () = self.copying.stopped() => {}
@@ -372,11 +370,11 @@ impl Source {
         lanes: usize,
         seen: Option<&mut Seen>,
         is_first: bool,
-    ) -> Result<Copies, InspectError> {
+    ) -> Result<Pass, InspectError> {
         let Some((connection, stats)) = self.visit().await? else {
-            return Ok(Copies {
+            return Ok(Pass {
                 are_refused: true,
-                ..Copies::default()
+                ..Pass::default()
             });
         };
         // The server's clock may differ from ours.
@@ -384,7 +382,7 @@ impl Source {
         let (list, counted) = tokio::select! {
             biased;
             list = self.list(connection, &stats, moves) => list?,
-            () = self.copying.stopped() => return Ok(Copies::default()),
+            () = self.copying.stopped() => return Ok(Pass::default()),
         };
         self.copying.is_listed.store(true, Relaxed);
         let list = Mutex::new(List {
@@ -394,17 +392,17 @@ impl Source {
             is_first,
             counted,
         });
-        let copies = (0..lanes).map(|_| Box::pin(self.run_lane(&list, moves, lanes)));
-        let mut all = Copies {
+        let pass = (0..lanes).map(|_| Box::pin(self.run_lane(&list, moves, lanes)));
+        let mut all = Pass {
             is_short: counted < number(&stats, "curr_items").unwrap_or(0) / 10 * 9,
-            ..Copies::default()
+            ..Pass::default()
         };
-        for copies in join_all(copies.collect()).await {
-            let copies = copies?;
-            (all.new, all.copied) = (all.new + copies.new, all.copied + copies.copied);
-            all.failure = all.failure.or(copies.failure);
-            all.are_refused |= copies.are_refused;
-            all.overrun = all.overrun.or(copies.overrun);
+        for pass in join_all(pass.collect()).await {
+            let pass = pass?;
+            (all.new, all.copied) = (all.new + pass.new, all.copied + pass.copied);
+            all.failure = all.failure.or(pass.failure);
+            all.are_refused |= pass.are_refused;
+            all.overrun = all.overrun.or(pass.overrun);
         }
         Ok(all)
     }
@@ -441,8 +439,8 @@ impl Source {
     }
 
     /// Copies batches, one after the other, until the list ends. `lanes` such tasks share the list.
-    async fn run_lane(&self, list: &Mutex<List<'_>>, moves: &Moves, lanes: usize) -> io::Result<Copies> {
-        let (mut from, mut all, copier) = (None, Copies::default(), self.batches());
+    async fn run_lane(&self, list: &Mutex<List<'_>>, moves: &Moves, lanes: usize) -> io::Result<Pass> {
+        let (mut from, mut all, copier) = (None, Pass::default(), self.batches());
         let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
         loop {
             let batches = self.next_batches(&mut *list.lock().await, moves).await?;
@@ -522,7 +520,7 @@ impl Source {
         }
     }
 
-    fn miss(&self, count: usize, why: String, all: &mut Copies) {
+    fn miss(&self, count: usize, why: String, all: &mut Pass) {
         self.copying.missed.fetch_add(count as u64, Relaxed);
         all.failure = Some(why);
     }

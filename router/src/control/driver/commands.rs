@@ -118,7 +118,7 @@ impl Driver {
                     .latest(&name)
                     .filter(|_| !self.deployment.configuration_is_desired_state)
                 {
-                    // In a cluster, keep the pool's current number of copies per key. That number changes
+                    // In a cluster, keep the pool's current number of replicas per key. That number changes
                     // only once all routers are configured with the new one.
                     pool.spread.copies = spread.copies;
                 }
@@ -136,7 +136,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the servers, number of copies and zones that a pool will have once its requested change of
+    /// Returns the servers, number of replicas and zones that a pool will have once its requested change of
     /// servers is applied.
     fn latest(&self, pool: &str) -> Option<(Vec<Server>, Spread)> {
         let record = self.seen.followed.get(pool)?;
@@ -308,10 +308,10 @@ impl Driver {
             if keeps_servers {
                 definition = definition.with_agreed(name, &servers, &spread, &self.builder.settings);
             }
-            definition = definition.with_copies(name, spread.copies);
+            definition = definition.with_replicas(name, spread.copies);
         }
-        if let Some(copies) = change.copies {
-            definition = definition.with_copies(name, copies);
+        if let Some(replicas) = change.replicas {
+            definition = definition.with_replicas(name, replicas);
         }
         if let Some(hash) = &change.hash {
             definition = definition.with_hash(name, hash.clone());

@@ -23,10 +23,10 @@ impl Driver {
     pub(super) fn end_delayed_flush(&mut self) -> Option<Instant> {
         let (config, ledger) = (self.shared.config.load(), &self.shared.invalidations);
         let is_covered = |flush: FlushOrder| {
-            let copies_items = config.pools.len() > 1
-                || config.pools.iter().any(|view| view.copies() > 1)
+            let migrates_items = config.pools.len() > 1
+                || config.pools.iter().any(|view| view.replicas() > 1)
                 || self.builder.all_moving().next().is_some();
-            !copies_items && flush.state == Some((config.epoch, ledger.enqueued()))
+            !migrates_items && flush.state == Some((config.epoch, ledger.enqueued()))
         };
         let (saved, mut pending) = (self.flush.due_unix(), self.shared.delayed_flush.order.lock());
         let step = self.flush.poll(&mut pending, is_covered, clock::unix());

@@ -393,7 +393,7 @@ impl Driver {
         }
         self.is_confirming = true;
         if serves {
-            self.mark_old_copies(&config.definition);
+            self.mark_old_replicas(&config.definition);
         }
         self.hold_stale_keys();
         // The workers read the former servers until they have switched, so a delete by pattern must still cover them.
@@ -525,7 +525,7 @@ impl Driver {
     fn log_phases(&self, before: &Records) {
         for (pool, record) in &self.seen.followed {
             let Some(known) = before.get(pool) else {
-                self.warn_of_other_copies(pool, record);
+                self.warn_of_other_replicas(pool, record);
                 continue;
             };
             resize_log::step(pool, known, record);
@@ -535,9 +535,9 @@ impl Driver {
         }
     }
 
-    /// Logs a warning if the router's own configuration has another number of copies for `pool` than the
+    /// Logs a warning if the router's own configuration has another number of replicas for `pool` than the
     /// cluster has agreed on.
-    pub(super) fn warn_of_other_copies(&self, pool: &str, record: &PoolRecord) {
+    pub(super) fn warn_of_other_replicas(&self, pool: &str, record: &PoolRecord) {
         let own = self.own.layout.pools.get(pool);
         if let Some(own) = own.filter(|own| {
             !self.deployment.configuration_is_desired_state && own.spread.copies != record.spread.copies

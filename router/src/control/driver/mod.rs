@@ -18,7 +18,7 @@ mod state;
 mod delayed_flush;
 mod lines;
 mod new_records;
-mod old_copies;
+mod old_replicas;
 mod pods;
 mod refill;
 mod regained;
@@ -211,7 +211,7 @@ impl Driver {
             Duration::ZERO
         } else if self.is_confirming || self.awaits_first_notices() {
             CONFIRM_TICK
-        } else if self.ejects() || self.jobs.copies().next().is_some() {
+        } else if self.ejects() || self.jobs.migrations().next().is_some() {
             BUSY_TICK
         } else {
             TICK

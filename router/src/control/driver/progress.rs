@@ -126,7 +126,7 @@ impl Driver {
             moved_names: self.hosts.inquiry.undecided().to_vec(),
             save_error: self.file.error.clone(),
             notes: self.requests.notes().clone(),
-            copies: self.count_copies(&before.copies),
+            replicas: self.count_replicas(&before.replicas),
             unwritten: match is_waiting || phase != Phase::Steady {
                 true => before.unwritten.clone(),
                 false => self.unwritten_lists(&before.unwritten),

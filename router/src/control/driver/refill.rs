@@ -1,4 +1,4 @@
-//! The control loop's view of pools that keep several copies of each key: which keys each server has missed,
+//! The control loop's view of pools that keep several replicas of each key: which keys each server has missed,
 //! and how many complete copies each pool has.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use invalidation::Gaps;
 use tracing::{info, warn};
 
 use super::state::Driver;
-use crate::shared::PoolCopies;
+use crate::shared::PoolReplicas;
 
 impl Driver {
     /// Collects the keys whose writes each replica has missed from the ledger of pending deletes, and reports
@@ -54,7 +54,10 @@ impl Driver {
 
     /// Counts the wanted and the complete copies of each pool that stores keys on several servers. Logs
     /// changes since `before`, the previous result.
-    pub(super) fn count_copies(&self, before: &BTreeMap<String, PoolCopies>) -> BTreeMap<String, PoolCopies> {
+    pub(super) fn count_replicas(
+        &self,
+        before: &BTreeMap<String, PoolReplicas>,
+    ) -> BTreeMap<String, PoolReplicas> {
         let pools = self.layout.shape.0.keys().filter_map(|pool| {
             let name = self.layout.record_of(pool)?;
             let record = self
@@ -62,9 +65,9 @@ impl Driver {
                 .followed
                 .get(name)
                 .filter(|record| record.has_copies())?;
-            Some((pool.clone(), self.copies_of(name, record)))
+            Some((pool.clone(), self.replicas_of(name, record)))
         });
-        let pools: BTreeMap<String, PoolCopies> = pools.collect();
+        let pools: BTreeMap<String, PoolReplicas> = pools.collect();
         for (pool, now) in &pools {
             match before.get(pool).filter(|before| before.full != now.full) {
                 Some(_) if now.full >= now.wanted => {
@@ -84,7 +87,7 @@ impl Driver {
         pools
     }
 
-    fn copies_of(&self, pool: &str, record: &PoolRecord) -> PoolCopies {
+    fn replicas_of(&self, pool: &str, record: &PoolRecord) -> PoolReplicas {
         let pending = self.shared.pending();
         let is_behind = |server: &Server| {
             let mut pending = pending
@@ -117,7 +120,7 @@ impl Driver {
                 _ => {}
             }
         }
-        PoolCopies {
+        PoolReplicas {
             unlisted,
             refusing,
             full_runs: known_full

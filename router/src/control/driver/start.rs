@@ -82,7 +82,7 @@ impl Driver {
         let records = driver.seen.followed.clone();
         records
             .iter()
-            .for_each(|(pool, record)| driver.warn_of_other_copies(pool, record));
+            .for_each(|(pool, record)| driver.warn_of_other_replicas(pool, record));
         driver.take_note(
             driver.serving.has_records(),
             &config,
@@ -110,7 +110,7 @@ impl Driver {
         let layout = Layout::of(&config, deployment);
         let earlier = saved.configurations.iter().cloned().map(Definition::from);
         let copy_limit = CopyLimit::new(shared.settings.warm_for);
-        // Releases without copies keep the configurations in the state file, and drop its record.
+        // Releases without replicas keep the configurations in the state file, and drop its record.
         let has_old_copies =
             (saved.record.as_ref()).map_or(!saved.configurations.is_empty(), |record| record.has_old_copies);
         Self {

@@ -11,7 +11,7 @@ impl Driver {
     /// Finds the copy jobs whose old server has no key list, so that only the gets of clients can move its items. The
     /// crate `control` and the workers both need to know them.
     pub(super) fn observe_unlisted(&mut self) {
-        for (pool, source, copying) in self.jobs.copies() {
+        for (pool, source, copying) in self.jobs.migrations() {
             if copying.on_demand().is_some() {
                 self.timers.copy_on_demand(pool, source, clock::now());
             }
@@ -25,7 +25,7 @@ impl Driver {
 
     pub(super) fn unlisted(&self) -> Option<Unlisted> {
         let mut found = None;
-        for (pool, source, copying) in self.jobs.copies() {
+        for (pool, source, copying) in self.jobs.migrations() {
             if let Some(verdict) = copying.on_demand() {
                 // The jobs share their figures.
                 let unlisted = found.get_or_insert_with(|| Unlisted {

@@ -87,7 +87,7 @@ impl Driver {
             .outcomes
             .retain(|job, _| decision.consulted.contains(job));
         self.jobs.stop_all_but(&decision.jobs, AbortHandle::abort);
-        self.end_copies();
+        self.end_migrations();
         for job in &decision.jobs {
             if self.jobs.is_running(job) {
                 continue;
@@ -171,13 +171,13 @@ impl Driver {
     }
 
     /// Adds a warning for each server whose background copy ended early, with the number of items left on it.
-    fn end_copies(&mut self) {
+    fn end_migrations(&mut self) {
         let epoch_of = |pool: &str| Some(self.seen.followed.get(pool)?.epoch);
-        for (pool, source, copying) in self.jobs.take_ended_copies(epoch_of) {
+        for (pool, source, copying) in self.jobs.take_ended_migrations(epoch_of) {
             let record = self.seen.followed.get(&pool);
             let is_taken_back = record.is_some_and(|record| record.given_up);
-            let had_other_copies = record.is_some_and(|record| Copies::of(record, |_| true).full > 0);
-            if !copying.is_complete() && !is_taken_back && !had_other_copies {
+            let had_other_replicas = record.is_some_and(|record| Copies::of(record, |_| true).full > 0);
+            if !copying.is_complete() && !is_taken_back && !had_other_replicas {
                 let name = self.name_of(&source);
                 if let Some(verdict) = copying.on_demand() {
                     let name = self.old_name(&pool, &source);

@@ -422,7 +422,7 @@ impl<'v> Checker<'v> {
             _ => return Ok(None),
         };
         pool.expect_no_stale_values()?;
-        if pool.copies > 1 {
+        if pool.replicas > 1 {
             return Err(ConfigError::here(format_args!(
                 "pool {0:?} has \"copies\", which a plain list of its servers would ignore: use PoolRoute|{0}",
                 pool.name

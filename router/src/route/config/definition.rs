@@ -54,14 +54,14 @@ pub(crate) struct Settings {
 /// The settings in the cluster's record, by pool and address.
 pub(crate) type KnownSettings = BTreeMap<(String, String), Settings>;
 
-/// The changes to a pool's servers, hash and number of copies since the configuration file was loaded.
+/// The changes to a pool's servers, hash and number of replicas since the configuration file was loaded.
 #[derive(Debug, Clone, Default)]
 struct PoolState {
     /// The settings that were in force under the previous document. `None` stands for an absent one.
     kept: BTreeMap<&'static str, Option<Value>>,
     list: Option<ServerList>,
     hash: Option<String>,
-    copies: Option<usize>,
+    replicas: Option<usize>,
     /// The indexes of the document's servers that have left, in order of removal.
     left: Vec<usize>,
     /// The settings of [`LABELS`] for the servers of `list`, if they differ from the document's.
@@ -272,8 +272,8 @@ impl Definition {
         self
     }
 
-    pub(crate) fn with_copies(mut self, pool: &str, copies: usize) -> Self {
-        self.state(pool).copies = Some(copies);
+    pub(crate) fn with_replicas(mut self, pool: &str, replicas: usize) -> Self {
+        self.state(pool).replicas = Some(replicas);
         self
     }
 
@@ -326,7 +326,7 @@ impl Definition {
         };
         let recorded = Vec::from_iter(servers.iter().map(recorded));
         self.with_labelled_list(pool, list, &recorded)
-            .with_copies(pool, spread.copies)
+            .with_replicas(pool, spread.copies)
     }
 
     /// The address and the settings of each server that a pool lists itself.
@@ -419,9 +419,12 @@ impl PoolState {
                 None => fields.shift_remove("weights"),
             };
         }
-        let may_have_copies = fields.contains_key("copies") || fields.contains_key("inherit");
-        if let Some(copies) = self.copies.filter(|copies| *copies > 1 || may_have_copies) {
-            fields.insert("copies".to_owned(), json!(copies));
+        let may_have_replicas = fields.contains_key("copies") || fields.contains_key("inherit");
+        if let Some(replicas) = self
+            .replicas
+            .filter(|replicas| *replicas > 1 || may_have_replicas)
+        {
+            fields.insert("copies".to_owned(), json!(replicas));
         }
         if let Some(hash) = &self.hash {
             match fields.get_mut("hash") {

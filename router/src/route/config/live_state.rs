@@ -16,7 +16,7 @@ use servers::tls::Tls;
 use crate::args::Options;
 use crate::database::markers::Markers;
 use crate::route::pool::checked::PoolView;
-use crate::route::pool::copies::filling::Filling;
+use crate::route::pool::replicas::filling::Filling;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;

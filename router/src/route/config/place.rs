@@ -11,11 +11,11 @@ use super::check::Checker;
 use crate::args::OwnZone;
 use crate::route::engine::{Built, Effect};
 use crate::route::pool::checked::Pool;
-use crate::route::pool::copies::{self, Reading};
 use crate::route::pool::hash::bucket::Buckets;
 use crate::route::pool::hash::placing::Placing;
-use crate::route::pool::hash::ring::{Copies, KeyRing};
+use crate::route::pool::hash::ring::{KeyRing, Replicas};
 use crate::route::pool::hash::settings::HashSettings;
+use crate::route::pool::replicas::{self, Reading};
 use crate::route::pool::transition::Moving;
 use crate::route::pool::{error, hash, null, transition};
 
@@ -115,7 +115,7 @@ impl<'v> Checker<'v> {
             return Err(ConfigError::here(why));
         }
         let wrong = |error| ConfigError::here(format_args!("pool {:?}: {error}", pool.name));
-        if pool.copies > 1 {
+        if pool.replicas > 1 {
             expect_distinct_servers(pool)?;
         }
         if pool.has_routes() {
@@ -144,16 +144,18 @@ impl<'v> Checker<'v> {
         };
         let addresses = pool.servers.iter().map(|server| server.address.clone());
         let ring = KeyRing::new(&settings, &pool.topology(&settings), addresses).map_err(wrong)?;
-        let copies = match pool.copies {
-            1 => Copies::One,
-            count => Copies::Several(count),
+        let replicas = match pool.replicas {
+            1 => Replicas::One,
+            count => Replicas::Several(count),
         };
-        let ring = Arc::new(ring.with_copies(copies, pool.zones.clone()));
+        let ring = Arc::new(ring.with_replicas(replicas, pool.zones.clone()));
         let placing = Arc::clone(ring.placing());
         let effect = self.note_ring(&pool, &ring);
         let change = self.live.transitions.get(&pool.name);
         if ring.has_copies() || change.is_some_and(|(_, moving)| moving.before.has_copies()) {
-            return Ok(self.with_copies(pool, ring, Reading::default()).blueprint(effect));
+            return Ok(self
+                .with_replicas(pool, ring, Reading::default())
+                .blueprint(effect));
         }
         let placed = hash::blueprint(
             format!("PoolRoute {}", pool.name),
@@ -173,7 +175,7 @@ impl<'v> Checker<'v> {
         let pinned = Arc::clone(&self.live.pinned.0);
         let pool = pinned.get(&pool.name).map_or(pool, |view| &view.pool);
         expect_distinct_servers(pool)?;
-        if pool.copies > 1 {
+        if pool.replicas > 1 {
             let why =
                 "a replicated pool has a replica on every server: remove \"copies\", or use a PoolRoute";
             return Err(ConfigError::here(why));
@@ -186,7 +188,7 @@ impl<'v> Checker<'v> {
         let ring =
             Arc::new(ring.map_err(|error| ConfigError::here(format_args!("pool {:?}: {error}", pool.name)))?);
         let effect = self.note_ring(pool, &ring);
-        Ok(self.with_copies(pool.clone(), ring, reading).blueprint(effect))
+        Ok(self.with_replicas(pool.clone(), ring, reading).blueprint(effect))
     }
 
     /// Adds a ring to those of its pool, and returns the statement of a route that uses it.
@@ -221,11 +223,11 @@ impl<'v> Checker<'v> {
             .filter(|(_, moving)| moving.before.is_replicated())
     }
 
-    fn with_copies(&mut self, pool: Pool, ring: Arc<KeyRing>, reading: Reading) -> copies::Copies {
+    fn with_replicas(&mut self, pool: Pool, ring: Arc<KeyRing>, reading: Reading) -> replicas::Replicas {
         if !self.replicated.contains(&pool.replicated()) {
             self.replicated.push(pool.replicated());
         }
-        copies::Copies {
+        replicas::Replicas {
             change: self.live.transitions.get(&pool.name).cloned(),
             zone: self.own_zone(),
             filling: self.live.filling.clone(),
@@ -257,7 +259,7 @@ fn expect_distinct_servers(pool: &Pool) -> Result<(), ConfigError> {
     }
     let is_repeated = |(place, server): &(usize, &Arc<Server>)| {
         let mut earlier = pool.servers[..*place].iter();
-        earlier.any(|other| other == *server || pool.copies > 1 && other.address == server.address)
+        earlier.any(|other| other == *server || pool.replicas > 1 && other.address == server.address)
     };
     match pool.servers.iter().enumerate().find(is_repeated) {
         Some((_, server)) => Err(ConfigError::here(format!(

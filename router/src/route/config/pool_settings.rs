@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 use servers::server::{FailureReply, SetErrors};
 
-use crate::args::{CONNECTIONS_MAX, COPIES_MAX};
+use crate::args::{CONNECTIONS_MAX, REPLICAS_MAX};
 use crate::route::engine::{Blueprint, FailureDomain};
 use crate::route::pool::amounts::{Count, TimeOrOff, Timeout};
 use crate::route::pool::hash::settings::HashSettings;
@@ -21,7 +21,7 @@ pub(crate) struct PoolSettings {
     pub(super) servers: Vec<Value>,
     /// Replication factor: how many servers hold each key. If servers are written as `HOST:PORT@ZONE`, the replicas are in different zones.
     /// Default: 1. Example: `2`
-    pub(super) copies: Option<Count<1, COPIES_MAX>>,
+    pub(super) copies: Option<Count<1, REPLICAS_MAX>>,
     /// A number for each server, in the order of `servers`. Default: equal weights. Example: `[1, 2]`
     pub(super) weights: Option<Vec<f64>>,
     /// A name for each server, which rendezvous hashes use instead of the server's own name.

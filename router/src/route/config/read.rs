@@ -58,7 +58,7 @@ pub(super) struct Reader<'r, 'v, C> {
 /// The field name that marks a flattened struct.
 const SAME_OBJECT: &str = "...";
 
-/// If a template leaves one of these settings empty, its default silently moves keys or drops their copies.
+/// If a template leaves one of these settings empty, its default silently moves keys or drops their replicas.
 const PLACING: [&str; 3] = ["hash", "hash_func", "copies"];
 
 type Read<T> = Result<T, ConfigError>;

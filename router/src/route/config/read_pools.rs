@@ -124,7 +124,7 @@ impl<'v> Checker<'v> {
             (None, Some(more)) => more.0 + 1,
             (None, None) => defaults.connections,
         };
-        let has_other_way = given.copies.is_some_and(|copies| copies.0 > 1)
+        let has_other_way = given.copies.is_some_and(|replicas| replicas.0 > 1)
             || self.backed_up.contains(name)
             || self.regions.routers.contains(name);
         let long = (defaults.long_timeout)
@@ -194,12 +194,12 @@ impl<'v> Checker<'v> {
             self.key_changes.adds_prefix = true;
             self.failovers.add_hidden_way();
         }
-        let copies = given.copies.map_or(1, |copies| copies.0);
-        if copies > 1 && given.auto_eject_hosts {
+        let replicas = given.copies.map_or(1, |replicas| replicas.0);
+        if replicas > 1 && given.auto_eject_hosts {
             let why = "a pool with replicas reads another replica while a server fails: remove \"auto_eject_hosts\"";
             return Err(self.error_in("copies", why));
         }
-        if copies > found.all.len() && !found.vary && !found.all.is_empty() {
+        if replicas > found.all.len() && !found.vary && !found.all.is_empty() {
             let why = format!(
                 "the pool has only {} servers, so each key has only that many replicas",
                 found.all.len()
@@ -230,7 +230,7 @@ impl<'v> Checker<'v> {
         }
         if let Some(OwnZone::Named(own)) = &self.defaults.zone
             && !found.vary
-            && (copies > 1 || zones.iter().any(Option::is_some))
+            && (replicas > 1 || zones.iter().any(Option::is_some))
             && !zones.iter().flatten().any(|zone| zone == own)
         {
             let why = format!(
@@ -249,7 +249,7 @@ impl<'v> Checker<'v> {
             hash: given.hash,
             error_on_empty: given.error_on_empty.unwrap_or(true),
             slots: given.additional_fanout.map_or(1, |more| more.0 + 1),
-            copies,
+            replicas,
             zones,
             domains: server_domains,
             serve_stale: given.serve_stale.and_then(|time| time.0),

@@ -101,7 +101,7 @@ pub(crate) struct WorkerContext {
     /// of `PoolId`.
     pools: RefCell<Vec<NamedRoute>>,
     /// How many routes to such pools this worker has built.
-    pub routes_with_copies: Cell<u64>,
+    pub routes_with_replicas: Cell<u64>,
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
@@ -313,7 +313,7 @@ impl WorkerContext {
     }
 
     pub(crate) fn set_pool(&self, PoolId(number): PoolId, route: &Handle) {
-        self.routes_with_copies.update(|count| count + 1);
+        self.routes_with_replicas.update(|count| count + 1);
         if let Some(place) = usize::from(number).checked_sub(1) {
             self.pools.borrow_mut()[place].1 = Some(Rc::downgrade(route));
         }

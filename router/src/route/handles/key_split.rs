@@ -1,4 +1,4 @@
-//! KeySplitRoute spreads keys that are too hot for one server over several copies: `key`, `key::1`, `key::2`
+//! KeySplitRoute spreads keys that are too hot for one server over several replicas: `key`, `key::1`, `key::2`
 //! and so on. Each router reads its own copy. A delete reaches every copy before the client gets the reply.
 
 use std::borrow::Cow;
@@ -94,7 +94,7 @@ impl KeySplitRoute {
     }
 
     /// Returns one request per copy, with this router's own copy first.
-    fn copies(&self, request: &Rc<OwnedRequest>) -> Option<Vec<Rc<OwnedRequest>>> {
+    fn replicas(&self, request: &Rc<OwnedRequest>) -> Option<Vec<Rc<OwnedRequest>>> {
         let others = (0..self.replicas).filter(|number| *number != self.own);
         [self.own]
             .into_iter()
@@ -119,8 +119,10 @@ impl Route for KeySplitRoute {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let copies = self.copies(&request).unwrap_or_else(|| vec![Rc::clone(&request)]);
-        let asked = copies
+        let replicas = self
+            .replicas(&request)
+            .unwrap_or_else(|| vec![Rc::clone(&request)]);
+        let asked = replicas
             .iter()
             .map(|copy| cx.ask(&self.destination, copy))
             .collect();

@@ -56,7 +56,7 @@ pub(crate) fn build(given: L1L2Cache, _: &mut Checker<'_>) -> Built {
             l2: Rc::clone(&l2),
             settings,
         });
-        let copies = Rc::new(FillRoute {
+        let replicas = Rc::new(FillRoute {
             from: Rc::clone(&l2),
             to: Rc::clone(&l1),
             exptime: Some(settings.exptime),
@@ -66,7 +66,7 @@ pub(crate) fn build(given: L1L2Cache, _: &mut Checker<'_>) -> Built {
             l1,
             l2,
             settings,
-            copies,
+            replicas,
             refresh,
             until_refresh: Cell::new(settings.negative_period),
         })
@@ -90,7 +90,7 @@ struct L1L2CacheRoute {
     l2: Handle,
     settings: Settings,
     /// The route that copies missing items from L2 to L1.
-    copies: Handle,
+    replicas: Handle,
     refresh: Handle,
     until_refresh: Cell<usize>,
 }
@@ -133,7 +133,7 @@ impl L1L2CacheRoute {
             // that copies items instead, and do not cache a miss.
             let l2 = cx.ask(&self.l2, &request).await;
             if l2.is_hit() {
-                cx.detach(&self.copies, &request);
+                cx.detach(&self.replicas, &request);
             }
             return l2;
         }
@@ -168,7 +168,7 @@ impl L1L2CacheRoute {
         if !l1.is_miss() && !l1.failed() {
             return l1;
         }
-        cx.ask(&self.copies, &request).await;
+        cx.ask(&self.replicas, &request).await;
         let l1 = cx.ask(&self.l1, &request).await;
         without_placeholder(l1, &self.l1, &request, &cx).await
     }

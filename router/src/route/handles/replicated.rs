@@ -1,9 +1,9 @@
-//! ReplicatedPoolRoute stores every key on every server of the pool. [`crate::route::pool::copies`] does the work.
+//! ReplicatedPoolRoute stores every key on every server of the pool. [`crate::route::pool::replicas`] does the work.
 
 use crate::route::config::check::{Checker, Pool};
 use crate::route::engine::Built;
 use crate::route::pool::amounts::Share;
-use crate::route::pool::copies::{ReadFrom, Reading};
+use crate::route::pool::replicas::{ReadFrom, Reading};
 
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct Replicated {

@@ -1,4 +1,4 @@
-//! A PoolRoute's `shard_splits` setting keeps several copies of a hot shard. Keys of the form
+//! A PoolRoute's `shard_splits` setting keeps several replicas of a hot shard. Keys of the form
 //! `prefix:SHARD:rest` are also stored as `prefix:SHARDaa:rest`, `prefix:SHARDba:rest` and so on. Each router
 //! reads its own copy. A delete that goes to all copies waits for all of them and reports any failure.
 
@@ -18,10 +18,10 @@ use crate::route::engine::{
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
-/// Maximum number of copies: all two-letter suffixes plus the original shard. Larger values are clamped, as
+/// Maximum number of replicas: all two-letter suffixes plus the original shard. Larger values are clamped, as
 /// in mcrouter.
 const SPLITS_MAX: usize = 26 * 26 + 1;
-/// Number of groups into which router hosts are hashed. When a shard's number of copies changes, the groups
+/// Number of groups into which router hosts are hashed. When a shard's number of replicas changes, the groups
 /// switch to the new number one after another.
 const HOST_SHARES: usize = 16_384;
 
@@ -94,7 +94,7 @@ impl Split {
     }
 }
 
-/// Wraps `target` so that the shards named in `splits` have several copies.
+/// Wraps `target` so that the shards named in `splits` have several replicas.
 pub(crate) fn blueprint(target: Blueprint, splits: BTreeMap<String, Split>, host: &str) -> Blueprint {
     if splits.is_empty() {
         return target;
@@ -140,7 +140,7 @@ fn copy_of(key: &[u8], end: usize, number: usize) -> Vec<u8> {
 
 /// The copies of a split shard that a request is sent to.
 #[derive(Debug, PartialEq, Eq)]
-struct Copies {
+struct Replicas {
     /// The offset in the key at which the shard's name ends.
     end: usize,
     numbers: Range<usize>,
@@ -148,7 +148,7 @@ struct Copies {
 
 impl ShardSplitRoute {
     /// Returns the copies that a request goes to, or `None` if the key is used unchanged.
-    fn copies(&self, request: &RequestRef<'_>) -> Option<Copies> {
+    fn replicas(&self, request: &RequestRef<'_>) -> Option<Replicas> {
         let key = request.key;
         let place = shard(key)?;
         let split = self.splits.get(std::str::from_utf8(&key[place.clone()]).ok()?)?;
@@ -162,7 +162,7 @@ impl ShardSplitRoute {
             let own = host_id::pick(&self.host, "", count);
             own..own + 1
         };
-        (numbers != (0..1)).then_some(Copies {
+        (numbers != (0..1)).then_some(Replicas {
             end: place.end,
             numbers,
         })
@@ -181,7 +181,7 @@ impl ShardSplitRoute {
 
 impl Route for ShardSplitRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let Some(Copies { end, numbers }) = self.copies(cx.request) else {
+        let Some(Replicas { end, numbers }) = self.replicas(cx.request) else {
             return Step::Forward(&self.target);
         };
         if numbers.len() > 1 {
@@ -195,8 +195,8 @@ impl Route for ShardSplitRoute {
 
     /// Sends the request to all copies of the shard.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let copies = self.copies(&RequestRef::from(&request));
-        let spelled = copies.and_then(|Copies { end, numbers }| {
+        let replicas = self.replicas(&RequestRef::from(&request));
+        let spelled = replicas.and_then(|Replicas { end, numbers }| {
             numbers.map(|number| Self::copy(&request, end, number)).collect()
         });
         let spelled: Vec<_> = spelled.unwrap_or_else(|| vec![Rc::clone(&request)]);
@@ -208,12 +208,12 @@ impl Route for ShardSplitRoute {
     }
 
     fn about(&self, request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        Some(match self.copies(request) {
+        Some(match self.replicas(request) {
             None => "shard_splits: one replica".into(),
-            Some(Copies { numbers, .. }) if numbers.len() == 1 => {
+            Some(Replicas { numbers, .. }) if numbers.len() == 1 => {
                 format!("shard_splits: replica {}", numbers.start).into()
             }
-            Some(Copies { numbers, .. }) => format!("shard_splits: all {} replicas", numbers.len()).into(),
+            Some(Replicas { numbers, .. }) => format!("shard_splits: all {} replicas", numbers.len()).into(),
         })
     }
 
@@ -285,7 +285,7 @@ mod tests {
             r#"{{{}, "route": {{"type": "PoolRoute", "pool": "A", "shard_splits": {{"1": 5}}}}}}"#,
             crate::route::tree::testing::POOLS
         );
-        let copies: std::collections::HashSet<String> = hosts
+        let replicas: std::collections::HashSet<String> = hosts
             .iter()
             .map(|host| {
                 let defaults = crate::route::config::defaults::Defaults {
@@ -299,7 +299,7 @@ mod tests {
                 asked.to_owned()
             })
             .collect();
-        assert!(copies.len() > 2, "hosts take different copies: {copies:?}");
+        assert!(replicas.len() > 2, "hosts take different copies: {replicas:?}");
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(crate) fn build(settings: Staging, _: &mut Checker<'_>) -> Built {
     Ok(Blueprint::new(effect, move |builder| {
         let warm = builder.once(&settings.warm);
         let staging = builder.once(&settings.staging);
-        let copies = Rc::new(FillRoute {
+        let replicas = Rc::new(FillRoute {
             from: Rc::clone(&warm),
             to: Rc::clone(&staging),
             exptime: None,
@@ -34,7 +34,7 @@ pub(crate) fn build(settings: Staging, _: &mut Checker<'_>) -> Built {
         Rc::new(StagingRoute {
             warm,
             staging,
-            copies,
+            replicas,
         })
     }))
 }
@@ -43,7 +43,7 @@ struct StagingRoute {
     warm: Handle,
     staging: Handle,
     /// The route that copies missing items from the warm pool to the staging pool.
-    copies: Handle,
+    replicas: Handle,
 }
 
 impl StagingRoute {
@@ -66,7 +66,7 @@ impl Route for StagingRoute {
         };
         if op.is_get() {
             if reply.is_hit() && cx.request.expect != ReplyFormat::MetaDebug {
-                cx.detach(&self.copies);
+                cx.detach(&self.replicas);
             }
             return Step::Accept;
         }

@@ -54,7 +54,7 @@ pub(crate) fn build(settings: WarmUp, _: &mut Checker<'_>) -> Built {
     Ok(Blueprint::new(effect, move |builder| {
         let cold = builder.once(&settings.cold);
         let warm = builder.once(&settings.warm);
-        let copies = Rc::new(FillRoute {
+        let replicas = Rc::new(FillRoute {
             from: Rc::clone(&warm),
             to: Rc::clone(&cold),
             exptime: settings.exptime.map(Exptime),
@@ -63,7 +63,7 @@ pub(crate) fn build(settings: WarmUp, _: &mut Checker<'_>) -> Built {
             writes: writes(&cold),
             cold,
             warm,
-            copies,
+            replicas,
             deletes: settings.deletes,
         })
     }))
@@ -75,7 +75,7 @@ struct WarmUpRoute {
     writes: Handle,
     warm: Handle,
     /// The route that copies items from the warm pool to the cold pool.
-    copies: Handle,
+    replicas: Handle,
     deletes: Deletes,
 }
 
@@ -123,10 +123,10 @@ impl WarmUpRoute {
             Err(_) => return cold,
         };
         if request.op == Op::Get && request.expect == ReplyFormat::Retrieval {
-            cx.detach(&self.copies, &request);
+            cx.detach(&self.replicas, &request);
             return Reply::hit(&request, &found.item);
         }
-        cx.ask(&self.copies, &request).await;
+        cx.ask(&self.replicas, &request).await;
         let cold = cx.ask(&self.cold, &request).await;
         without_placeholder(cold, &self.cold, &request, &cx).await
     }

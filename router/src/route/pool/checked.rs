@@ -36,7 +36,7 @@ pub(crate) struct Pool {
     /// Number of slots per server for hashes that select by index, from mcrouter's `additional_fanout`.
     pub(crate) slots: usize,
     /// How many servers hold each key, unless the pool is replicated.
-    pub copies: usize,
+    pub replicas: usize,
     /// The zone of each server.
     pub zones: Vec<Option<String>>,
     /// The configured failure domain of each server.
@@ -177,15 +177,15 @@ impl PoolView {
 
     /// A checksum of the key placement, if the pool is hashed.
     pub(crate) fn checksum(&self) -> Option<u64> {
-        let of_copies = match self.pool.copies {
+        let of_copies = match self.pool.replicas {
             1 => 0,
-            copies => {
+            replicas => {
                 let zones = self
                     .pool
                     .zones
                     .iter()
                     .map(|zone| zone.as_deref().unwrap_or_default());
-                cluster::spooky64(format!("{copies} {}", Vec::from_iter(zones).join(" ")).as_bytes())
+                cluster::spooky64(format!("{replicas} {}", Vec::from_iter(zones).join(" ")).as_bytes())
             }
         };
         Some(self.topology.as_ref()?.checksum() ^ self.hashed.as_ref()?.checksum() ^ of_copies)
@@ -197,10 +197,10 @@ impl PoolView {
     }
 
     /// How many servers should hold each key.
-    pub(crate) fn copies(&self) -> usize {
+    pub(crate) fn replicas(&self) -> usize {
         match self.is_replicated() || self.usage == Usage::AllServers {
             true => self.pool.servers.len(),
-            false => self.pool.copies,
+            false => self.pool.replicas,
         }
     }
 

@@ -3,7 +3,6 @@
 pub(crate) mod amounts;
 pub(crate) mod announced;
 pub(crate) mod checked;
-pub(crate) mod copies;
 pub(crate) mod copy;
 pub(crate) mod dialect;
 pub(crate) mod error;
@@ -12,5 +11,6 @@ pub(crate) mod hash;
 pub(crate) mod held;
 pub(crate) mod keep_prefix;
 pub(crate) mod null;
+pub(crate) mod replicas;
 pub(crate) mod server;
 pub(crate) mod transition;

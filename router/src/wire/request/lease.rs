@@ -1,4 +1,4 @@
-//! The requests with which a router takes the lease to write a key, in a pool with copies, and waits in line for it.
+//! The requests with which a router takes the lease to write a key, in a pool with replicas, and waits in line for it.
 //!
 //! The lease is an empty item with the flags of a placeholder, so that no router copies it or shows it to a client.
 

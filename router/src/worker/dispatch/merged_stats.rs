@@ -114,7 +114,7 @@ impl List {
             self.lines.push((name, words.collect()));
             return;
         };
-        // Several servers list a key that has copies.
+        // Several servers list a key that has replicas.
         let merge = if kind == b"ITEM" {
             StatMerge::Maximum
         } else {

@@ -88,7 +88,7 @@ impl ServerStats {
             Asked::Items | Asked::Slabs => Stats::new(),
         };
         let registry = Arc::clone(&shared.registry);
-        let has_copies = shared.config.load().pools.iter().any(|view| view.copies() > 1);
+        let has_copies = shared.config.load().pools.iter().any(|view| view.replicas() > 1);
         Self {
             asked,
             servers,

@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_a_pool_with_copies_orders_only_the_writes_of_its_routes() {
+    fn the_line_of_a_pool_with_replicas_orders_only_the_writes_of_its_routes() {
         let table = Table::default();
         let [first, second] = [table.set(0, 0), table.set(1, 250)];
         let [old, routes] = table.configs.each_ref().map(ConfigId::of);

@@ -51,7 +51,7 @@ impl Route for FillRoute {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let copies = places(&self.to, &request).into_iter().map(|to| {
+        let replicas = places(&self.to, &request).into_iter().map(|to| {
             let copy: Handle = Rc::new(CopyRoute {
                 from: Rc::clone(&self.from),
                 to,
@@ -59,8 +59,8 @@ impl Route for FillRoute {
             });
             cx.ask(&copy, &request)
         });
-        let copies = copies.collect();
-        Box::pin(async move { worst(join_all(copies).await).unwrap_or_else(|| Reply::nothing(&request)) })
+        let replicas = replicas.collect();
+        Box::pin(async move { worst(join_all(replicas).await).unwrap_or_else(|| Reply::nothing(&request)) })
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {

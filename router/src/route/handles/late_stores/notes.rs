@@ -138,7 +138,7 @@ impl Notes {
         name.extend_from_slice(self.infix);
         name.extend_from_slice(MARKER_SUFFIX);
         let request = Rc::new(OwnedRequest {
-            // In a pool with copies, this read begins at the leader.
+            // In a pool with replicas, this read begins at the leader.
             op: Op::Gets,
             from,
             ..OwnedRequest::sample(Op::Get, &name).read_with_cas()?
@@ -314,7 +314,7 @@ impl Notes {
             let read = match (guess, ahead.take()) {
                 (Some(guess), _) => guess,
                 (None, Some((reply, before))) => match Self::parse(reply)? {
-                    // A pool with copies may have taken this marker back since.
+                    // A pool with replicas may have taken this marker back since.
                     read if Writer::decode(read.writer).nonce == nonce => self.read(look, cx).await?,
                     read => {
                         known = before;

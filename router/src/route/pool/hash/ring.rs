@@ -23,10 +23,10 @@ pub(crate) struct KeyRing {
     kind: HashKind,
     /// Each server's name for hashing, weight and address, in the order of the hash's server indexes.
     servers: Vec<(String, Weight, Address)>,
-    copies: Copies,
+    copies: Replicas,
     /// The zone of each server, in the order of `servers`.
     zones: Vec<Option<String>>,
-    /// Chooses the servers that hold the copies of a key. `None` if the pool keeps only one copy.
+    /// Chooses the servers that hold the replicas of a key. `None` if the pool keeps only one copy.
     owners: Option<Owners>,
     /// The indexes of all servers if the pool is replicated. Otherwise it is empty.
     places: Vec<usize>,
@@ -37,7 +37,7 @@ pub(crate) struct KeyRing {
 /// How many servers hold each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Copies {
+pub(crate) enum Replicas {
     #[default]
     One,
     /// This many servers hold each key. The pool's hash chooses the first, and rendezvous hashing chooses the
@@ -59,7 +59,7 @@ struct SavedRing {
     copies: usize,
     buckets: Option<Buckets>,
     #[serde(default)]
-    owners: Copies,
+    owners: Replicas,
     #[serde(default)]
     zones: Vec<Option<String>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -106,7 +106,7 @@ impl TryFrom<SavedRing> for KeyRing {
         let addresses = saved.addresses.iter().map(|address| Address::written(address));
         let ring = Self::new(&settings, &saved.topology, addresses).map_err(|error| error.to_string())?;
         Ok(ring
-            .with_copies(saved.owners, saved.zones)
+            .with_replicas(saved.owners, saved.zones)
             .with_parts(saved.parts))
     }
 }
@@ -126,7 +126,7 @@ impl KeyRing {
             servers: servers
                 .map(|(server, address)| (server.name.clone(), server.weight, address))
                 .collect(),
-            copies: Copies::One,
+            copies: Replicas::One,
             zones: Vec::new(),
             owners: None,
             places: Vec::new(),
@@ -135,17 +135,17 @@ impl KeyRing {
     }
 
     /// Sets how many servers of this hash ring hold each key. `zones` has the zone of each server.
-    pub(crate) fn with_copies(mut self, copies: Copies, zones: Vec<Option<String>>) -> Self {
+    pub(crate) fn with_replicas(mut self, replicas: Replicas, zones: Vec<Option<String>>) -> Self {
         let servers = self.topology().servers;
         let named: Vec<_> = zones.iter().map(Option::as_deref).collect();
-        self.owners = match copies {
-            Copies::One => None,
-            Copies::Several(count) => Some(Owners::new(&servers, &named, count)),
-            Copies::All => Some(Owners::new(&servers, &[], servers.len())),
+        self.owners = match replicas {
+            Replicas::One => None,
+            Replicas::Several(count) => Some(Owners::new(&servers, &named, count)),
+            Replicas::All => Some(Owners::new(&servers, &[], servers.len())),
         };
-        self.places = (0..servers.len()).filter(|_| copies == Copies::All).collect();
+        self.places = (0..servers.len()).filter(|_| replicas == Replicas::All).collect();
         Self {
-            copies,
+            copies: replicas,
             zones,
             ..self
         }
@@ -160,7 +160,7 @@ impl KeyRing {
         let names = servers.iter().map(|server| server.name.clone()).collect();
         let addresses = servers.iter().map(|server| server.address.clone());
         let ring = Self::new(&settings, &settings.topology(names, None), addresses)?;
-        Ok(ring.with_copies(Copies::All, zones))
+        Ok(ring.with_replicas(Replicas::All, zones))
     }
 
     /// The ring that places whole keys as this one places their `parts`.
@@ -202,7 +202,7 @@ impl KeyRing {
         Box::new(selection::Ring::new(
             &self.topology(),
             hashing,
-            self.copies(),
+            self.replicas(),
             self.zones.clone(),
         ))
     }
@@ -230,7 +230,7 @@ impl KeyRing {
 
     /// Whether two rings give each key the same indexes.
     pub(crate) fn places_alike(&self, other: &Self) -> bool {
-        let have_same_zones = !matches!(self.copies, Copies::Several(_)) || self.zones == other.zones;
+        let have_same_zones = !matches!(self.copies, Replicas::Several(_)) || self.zones == other.zones;
         self.checksum == other.checksum
             && self.copies == other.copies
             && have_same_zones
@@ -238,20 +238,20 @@ impl KeyRing {
     }
 
     pub(crate) fn has_copies(&self) -> bool {
-        self.copies != Copies::One
+        self.copies != Replicas::One
     }
 
     pub(crate) fn is_replicated(&self) -> bool {
-        self.copies == Copies::All
+        self.copies == Replicas::All
     }
 
     /// How many servers hold each key.
     #[inline]
-    pub(crate) fn copies(&self) -> usize {
+    pub(crate) fn replicas(&self) -> usize {
         match self.copies {
-            Copies::One => 1,
-            Copies::Several(count) => count.min(self.servers.len()),
-            Copies::All => self.servers.len(),
+            Replicas::One => 1,
+            Replicas::Several(count) => count.min(self.servers.len()),
+            Replicas::All => self.servers.len(),
         }
     }
 
@@ -305,7 +305,7 @@ impl KeyRing {
     /// Whether the server at `address` is an owner of `key`.
     pub(crate) fn is_owner(&self, address: &Address, key: &[u8]) -> bool {
         match self.copies {
-            Copies::One => self.owner(key) == address,
+            Replicas::One => self.owner(key) == address,
             _ => self
                 .owners(key, key)
                 .into_iter()

@@ -91,8 +91,8 @@ impl HashSettings {
         let takes_usual_part = self.skip_prefix.is_empty() && self.hash_tag.is_none() && !self.whole_key;
         let text = match (self.copies, buckets) {
             (1, None) if self.salt.is_empty() && takes_usual_part => return 0,
-            (copies, buckets) => format!(
-                "{copies} {} {}",
+            (replicas, buckets) => format!(
+                "{replicas} {} {}",
                 self.salt.escape_ascii(),
                 buckets.unwrap_or_default()
             ),

@@ -47,7 +47,7 @@ pub(crate) struct Moving {
     phase: Mutex<Option<(Phase, Instant)>>,
     /// Set when the pool has returned to the servers of `before`.
     pub is_taken_back: AtomicBool,
-    /// Set while the gets in a pool with copies must move the items, because an old server has no key list.
+    /// Set while the gets in a pool with replicas must move the items, because an old server has no key list.
     pub is_on_demand: AtomicBool,
 }
 

@@ -1,0 +1,186 @@
+//! Which servers hold a key, also while the servers or the number of replicas change.
+//!
+//! | phase | first owner | written and read | only cleared by writes |
+//! |---|---|---|---|
+//! | fence | old | the old owners | the new owners |
+//! | pull | new | the new and the old owners | |
+//! | settle | new | the new owners | the old owners |
+//!
+//! Routers are at most one phase apart. So every write reaches each server that any router reads.
+
+use std::sync::Arc;
+
+use cluster::transition::Phase;
+use invalidation::Ledger;
+use servers::server::Address;
+
+use super::member::Member;
+use crate::route::pool::hash::ring::KeyRing;
+use crate::wire::request::RequestRef;
+
+/// One list of servers.
+struct Side {
+    ring: Arc<KeyRing>,
+    /// For each server of the ring, its position among the members.
+    members: Box<[usize]>,
+    /// The positions in the ring of the servers in this router's zone.
+    near: Box<[usize]>,
+}
+
+impl Side {
+    fn new(ring: &Arc<KeyRing>, members: &[Member], zone: Option<&str>) -> Self {
+        let place = |address: &Address| {
+            members
+                .iter()
+                .position(|member| member.account.address == *address)
+        };
+        let places = ring
+            .addresses()
+            .map(|address| place(address).expect("each server is a member"));
+        Self {
+            ring: Arc::clone(ring),
+            members: places.collect(),
+            near: zone.map(|zone| ring.in_zone(zone)).unwrap_or_default().into(),
+        }
+    }
+
+    fn owners(&self, key: &[u8], hashed: &[u8]) -> impl Iterator<Item = usize> {
+        let owners = self.ring.owners(key, hashed).into_iter();
+        owners.map(|place| self.members[place])
+    }
+
+    #[inline]
+    fn leader(&self, key: &[u8], hashed: &[u8]) -> usize {
+        self.members[self.ring.leader(key, hashed)]
+    }
+}
+
+/// The servers of one key.
+pub(super) struct Team<'m> {
+    /// The servers that get its value, the leader first.
+    pub holders: Vec<&'m Member>,
+    /// The servers that other routers may read, although this one does not.
+    pub cleared: Vec<&'m Member>,
+}
+
+impl<'m> Team<'m> {
+    pub(super) fn everyone(&self) -> Vec<&'m Member> {
+        [&self.holders[..], &self.cleared].concat()
+    }
+}
+
+pub(super) struct Owners {
+    pub members: Box<[Member]>,
+    phase: Phase,
+    /// The list whose first owner leads, and the other list of a change.
+    leading: Side,
+    other: Option<Side>,
+}
+
+impl Owners {
+    /// `members` has the servers of `ring`, and those of the ring `before` the change that is in progress.
+    pub(super) fn new(
+        members: Box<[Member]>,
+        ring: &Arc<KeyRing>,
+        before: Option<(Phase, &Arc<KeyRing>)>,
+        zone: Option<&str>,
+    ) -> Self {
+        let side = |ring| Side::new(ring, &members, zone);
+        let (phase, leading, other) = match before {
+            None => (Phase::Steady, side(ring), None),
+            Some((Phase::Fence, before)) => (Phase::Fence, side(before), Some(side(ring))),
+            Some((phase, before)) => (phase, side(ring), Some(side(before))),
+        };
+        Self {
+            members,
+            phase,
+            leading,
+            other,
+        }
+    }
+
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.members[0].ledger
+    }
+
+    pub(super) const fn is_changing(&self) -> bool {
+        self.other.is_some()
+    }
+
+    /// The servers of a key, in an order that depends only on the lists.
+    pub(super) fn in_order(&self, key: &[u8], hashed: &[u8]) -> Team<'_> {
+        let leading = self.leading.owners(key, hashed);
+        let mut holders: Vec<&Member> = leading.map(|place| &self.members[place]).collect();
+        let others = self.other.iter().flat_map(|other| other.owners(key, hashed));
+        let others = others.filter(|place| holders.iter().all(|holder| holder.place != *place));
+        let mut cleared: Vec<&Member> = others.map(|place| &self.members[place]).collect();
+        if self.phase == Phase::Pull {
+            holders.append(&mut cleared);
+        }
+        if host::without(host::Rule::ChangesClearOtherOwners) {
+            cleared.clear();
+        }
+        Team { holders, cleared }
+    }
+
+    /// The servers of a key. Those with a pending delete for it come last.
+    pub(super) fn of(&self, key: &[u8], hashed: &[u8]) -> Team<'_> {
+        let mut team = self.in_order(key, hashed);
+        if !team.holders.iter().all(|member| member.may_read(key)) {
+            team.holders.sort_by_cached_key(|member| !member.may_read(key));
+        }
+        team
+    }
+
+    /// The key's first owner, which leads its writes while it is well and has the item.
+    pub(super) fn leader(&self, request: &RequestRef<'_>) -> &Member {
+        &self.members[self.leading.leader(request.key, request.hashed)]
+    }
+
+    /// What a server's [cas uniques](super::uniques) for this key are combined with.
+    #[inline]
+    pub(super) fn tag(&self, member: &Member, key: &[u8], hashed: &[u8]) -> u64 {
+        match self.leading.leader(key, hashed) == member.place {
+            true => 0,
+            false => member.tag,
+        }
+    }
+
+    /// The list whose servers have the items. New owners have them when `pull` is over.
+    #[inline]
+    fn warm(&self) -> &Side {
+        let old = self.other.as_ref().filter(|_| self.phase == Phase::Pull);
+        old.unwrap_or(&self.leading)
+    }
+
+    #[inline]
+    pub(super) fn has_near_owners(&self) -> bool {
+        !self.warm().near.is_empty()
+    }
+
+    /// The owner of the key in this router's zone.
+    #[inline]
+    pub(super) fn near(&self, request: &RequestRef<'_>) -> Option<&Member> {
+        let side = Some(self.warm()).filter(|side| !side.near.is_empty())?;
+        let place = side.ring.owner_among(request.key, request.hashed, &side.near)?;
+        Some(&self.members[side.members[place]])
+    }
+
+    /// The first owner among those that have the items.
+    #[inline]
+    pub(super) fn first_warm(&self, request: &RequestRef<'_>) -> &Member {
+        &self.members[self.warm().leader(request.key, request.hashed)]
+    }
+
+    /// All owners that have the items, in order.
+    pub(super) fn all_warm(&self, request: &RequestRef<'_>) -> Vec<&Member> {
+        let places = self.warm().owners(request.key, request.hashed);
+        places.map(|place| &self.members[place]).collect()
+    }
+
+    /// How many owners with the items each key has.
+    #[inline]
+    pub(super) fn replicas(&self) -> usize {
+        self.warm().ring.replicas()
+    }
+}

@@ -1,0 +1,200 @@
+//! The placeholders with which a write replaces the replicas of its key. While they stand, the old value cannot be read from
+//! these servers, and nothing is copied to them.
+
+use std::rc::Rc;
+
+use cluster::transition::CLAIM_TTL;
+
+use super::member::{Member, Missed, ask_all};
+use crate::route::engine::TaskContext;
+use crate::route::engine::task::Subrequest;
+use crate::route::pool::copy::Placeholder;
+use crate::route::pool::held::Held;
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// How often the router tries to remove what another write keeps changing, before it deletes the key outright.
+const REMOVALS_MAX: usize = 4;
+
+/// A server whose replica is gone.
+pub(super) struct Placed<'m> {
+    pub member: &'m Member,
+    /// `None` if the server cannot hold claims. It then gets no replicas.
+    pub placeholder: Option<Placeholder>,
+    /// Whether the placeholder has replaced the item that the write has read, so that no other write came between.
+    pub had_item: bool,
+}
+
+/// Claims that are under way.
+pub(super) struct Asked<'m> {
+    replies: Vec<(&'m Member, Held, Subrequest)>,
+    /// The worker's count of closed connections before them.
+    ended: u64,
+}
+
+/// Replaces the replicas on these servers with placeholders. Each comes with what it was seen to hold, if that matters. A
+/// server that was seen without an item keeps what it has got since.
+pub(super) fn ask<'m>(
+    members: impl Iterator<Item = (&'m Member, Held)>,
+    request: &OwnedRequest,
+    cx: &TaskContext,
+) -> Asked<'m> {
+    // Like a delete, a placeholder also goes to a server with a pending delete, and costs only a miss if it arrives late.
+    let as_delete = |placeholder: OwnedRequest| {
+        Rc::new(OwnedRequest {
+            op: Op::Delete,
+            ..placeholder
+        })
+    };
+    let over = request
+        .placeholder_over()
+        .or_else(|| request.delete())
+        .map(as_delete);
+    let ask = |(member, held): (&'m Member, Held)| {
+        let conditional = match held {
+            Held::Item(cas @ 1..) | Held::Placeholder(cas @ 1..) => request.placeholder_under(cas),
+            Held::Nothing => request.placeholder_if_missing(CLAIM_TTL),
+            _ => None,
+        };
+        Some(match conditional.map(as_delete) {
+            Some(placeholder) => (member, held, member.ask(&placeholder, cx)),
+            None => (member, Held::Unknown, member.ask(over.as_ref()?, cx)),
+        })
+    };
+    Asked {
+        ended: cx.connections_ended(),
+        replies: members.filter_map(ask).collect(),
+    }
+}
+
+impl<'m> Asked<'m> {
+    /// Returns the servers that answered.
+    pub(super) async fn answered(
+        self,
+        request: &OwnedRequest,
+        missed: &mut Missed<'m>,
+        cx: &TaskContext,
+    ) -> Vec<Placed<'m>> {
+        let (mut placed, mut changed) = (Vec::with_capacity(self.replies.len()), Vec::new());
+        for (member, held, reply) in self.replies {
+            let (placeholder, had_item) = match Placeholder::of(reply.await, self.ended) {
+                Ok(placeholder) => (Some(placeholder), held.is_item()),
+                Err(failed @ Reply::Failed { .. }) => {
+                    missed.add(member, failed);
+                    continue;
+                }
+                Err(reply)
+                    if matches!(reply.kind(), Kind::Exists | Kind::NotFound | Kind::NotStored)
+                        && held != Held::Unknown =>
+                {
+                    changed.extend(held.is_item().then_some((member, Held::Unknown)));
+                    continue;
+                }
+                Err(Reply::Encoded { .. }) => match delete(member, request, missed, cx).await {
+                    Some(had_item) => (None, had_item),
+                    None => continue,
+                },
+            };
+            placed.push(Placed {
+                member,
+                placeholder,
+                had_item,
+            });
+        }
+        if !changed.is_empty() {
+            let again = ask(changed.into_iter(), request, cx);
+            placed.extend(Box::pin(again.answered(request, missed, cx)).await);
+        }
+        placed
+    }
+}
+
+/// Keeps only the servers that still answer. The others count as missed.
+pub(super) async fn confirm<'m>(
+    placed: &mut Vec<Placed<'m>>,
+    request: &OwnedRequest,
+    missed: &mut Missed<'m>,
+    cx: &TaskContext,
+) {
+    let Some(read) = request.describe().map(Rc::new) else {
+        return;
+    };
+    let members = Vec::from_iter(placed.iter().map(|placed| placed.member));
+    for (reply, member) in ask_all(&members, &read, cx).into_iter().zip(members) {
+        if let failed @ Reply::Failed {
+            error: UpstreamError::Timeout | UpstreamError::Tko,
+            ..
+        } = reply.await
+        {
+            missed.add(member, failed);
+            placed.retain(|placed| !placed.member.is(member));
+        }
+    }
+}
+
+/// Deletes the key on one server. Returns whether it had an item, or `None` if it did not confirm the delete.
+pub(super) async fn delete<'m>(
+    member: &'m Member,
+    request: &OwnedRequest,
+    missed: &mut Missed<'m>,
+    cx: &TaskContext,
+) -> Option<bool> {
+    let reply = member.ask(&Rc::new(request.delete()?), cx).await;
+    if reply.failed() || !reply.settles_delete() && !host::without("ErrorsAreNoConfirmations") {
+        missed.add(member, reply);
+        return None;
+    }
+    Some(reply.kind() == Kind::Deleted)
+}
+
+/// Removes what another request has put in the place of a placeholder, unless it is the leader's value. That request may
+/// come from an earlier release, which takes no leases, or its lease may have ended.
+///
+/// A `leader` that has failed is `None`. Claims then stay, because they make other writes wait for a set.
+pub(super) async fn remove_foreign<'m>(
+    member: &'m Member,
+    leader: Option<&Member>,
+    request: &OwnedRequest,
+    missed: &mut Missed<'m>,
+    cx: &TaskContext,
+) {
+    // The leader's item stays, also if it cannot be read now. It may be the last replica.
+    let is_leader = leader.is_some_and(|leader| leader.is(member));
+    if is_leader && !member.may_read(&request.key) {
+        return;
+    }
+    let Some(read) = request
+        .read_with_cas()
+        .map(Rc::new)
+        .filter(|_| member.may_read(&request.key))
+    else {
+        delete(member, request, missed, cx).await;
+        return;
+    };
+    for _ in 0..REMOVALS_MAX {
+        let here = member.ask(&read, cx).await;
+        let cas = match (Held::of(&here), leader) {
+            (Ok(Held::Nothing), _) | (Ok(Held::Placeholder(_)), None) => return,
+            (Ok(Held::Item(_)) | Err(_), _) if is_leader => return,
+            (Ok(Held::Item(cas)), Some(leader)) => {
+                let content = |reply: &Reply| reply.item().map(|item| (item.flags, item.data));
+                if content(&here).is_some() && content(&here) == content(&leader.ask(&read, cx).await) {
+                    return;
+                }
+                cas
+            }
+            (Ok(Held::Placeholder(cas) | Held::Item(cas)), _) => cas,
+            (Ok(Held::Unknown) | Err(_), _) => break,
+        };
+        let Some(remove) = request.give_back(cas) else {
+            break;
+        };
+        match member.ask(&Rc::new(remove), cx).await.kind() {
+            Kind::Deleted | Kind::NotFound => return,
+            Kind::Exists => {}
+            _ => break,
+        }
+    }
+    delete(member, request, missed, cx).await;
+}

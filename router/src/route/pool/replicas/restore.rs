@@ -1,0 +1,155 @@
+//! Copies an item to an owner that lacks it, so that the key survives the loss of another server.
+//!
+//! A replica claims the missing key, makes sure that no write has the key's [lease](super::lease), and only then reads
+//! another owner. A write that takes the lease later destroys the placeholder.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::time::Duration;
+
+use cluster::transition::CLAIM_TTL;
+
+use invalidation::MARKER_SUFFIX;
+
+use super::lease::is_taken_at;
+use super::member::{Member, ask_all, copyable};
+use super::owners::Owners;
+use crate::route::engine::task::join_all;
+use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::pool::copy::{Place, placeholder_if_missing};
+use crate::route::pool::held::Held;
+use crate::wire::reply::Reply;
+use crate::wire::request::{OwnedRequest, RequestRef};
+
+/// How often a replica begins again because a write has the lease, and the pause in between. That write gives the server
+/// the item too, unless it is refused.
+const TRIES: usize = 3;
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Copies the item to `to` from the first of `holders` that has it.
+async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+    // A marker is stored without a lease, so a replica could bring an earlier one back. The next write spreads it.
+    let Some(read) = request
+        .read_with_cas()
+        .filter(|_| !request.key.ends_with(MARKER_SUFFIX))
+    else {
+        return;
+    };
+    let read = Rc::new(read);
+    for _ in 0..TRIES {
+        let Some(Place::Ours(placeholder)) = placeholder_if_missing(&to.handle, request, CLAIM_TTL, cx).await
+        else {
+            return;
+        };
+        let leases = holders
+            .iter()
+            .map(|member| Box::pin(is_taken_at(member, request, cx)));
+        let leases = join_all(leases.collect()).await;
+        let (is_busy, mut value) = (leases.contains(&Some(true)), None);
+        for (source, _) in holders
+            .iter()
+            .zip(leases)
+            .filter(|(_, lease)| lease.is_some() && !is_busy)
+        {
+            // A write that has missed the source before the placeholder has announced it by now.
+            if value.is_none() && !source.is(to) && source.may_read(&request.key) {
+                value = copyable(&source.ask(&read, cx).await);
+            }
+        }
+        if let Some(end) = placeholder.on(&to.account, cx).end(request, value.as_ref(), cx) {
+            to.ask(&Rc::new(end), cx).await;
+        }
+        if !is_busy {
+            return;
+        }
+        cx.sleep(PAUSE).await;
+    }
+}
+
+/// For each server, the route that copies the item of a request's key to it.
+pub(super) struct Repairs {
+    to: Box<[Handle]>,
+    /// The route that keeps the replicas of a key from being evicted.
+    pub keep_alive: Handle,
+}
+
+impl Repairs {
+    pub(super) fn new(owners: &Rc<Owners>) -> Self {
+        let repair = |to| -> Handle {
+            let owners = Rc::clone(owners);
+            Rc::new(Repair { owners, to })
+        };
+        Self {
+            to: (0..owners.members.len())
+                .map(|place| repair(Some(place)))
+                .collect(),
+            keep_alive: repair(None),
+        }
+    }
+
+    pub(super) fn of(&self, member: &Member) -> &Handle {
+        &self.to[member.place]
+    }
+
+    /// Repairs `members` in the background.
+    pub(super) fn begin(&self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
+        for member in members {
+            if let Some(peek) = request.peek() {
+                cx.detach(self.of(member), &Rc::new(peek));
+            }
+        }
+    }
+
+    /// Repairs `members`, and waits for that.
+    pub(super) async fn run(&self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
+        let repair = |member: &&Member| Some(cx.ask(self.of(member), &Rc::new(request.peek()?)));
+        join_all(members.iter().filter_map(repair).collect()).await;
+    }
+}
+
+/// Reads the key without its value at the owners in other zones, and repairs those that lack it. Both memcached and
+/// `cache-node` protect an item from its second read on.
+async fn keep_alive(owners: &Owners, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+    let (Some(near), Some(peek)) = (owners.near(&request.into()), request.peek().map(Rc::new)) else {
+        return;
+    };
+    if !Held::at(&near.handle, request, cx).await.is_ok_and(Held::is_item) {
+        return;
+    }
+    let mut far = holders.to_vec();
+    far.retain(|member| member.place != near.place && member.may_read(&request.key));
+    far.iter().for_each(|member| cx.detach(&member.handle, &peek));
+    for (member, reply) in far.iter().zip(ask_all(&far, &peek, cx)) {
+        if reply.await.is_miss() {
+            copy(member, holders, request, cx).await;
+        }
+    }
+}
+
+struct Repair {
+    owners: Rc<Owners>,
+    /// The place of the server that lacks the item, if one is known.
+    to: Option<usize>,
+}
+
+impl Route for Repair {
+    fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
+        Step::Task
+    }
+
+    fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
+        Box::pin(async move {
+            let holders = self.owners.of(&request.key, &request.hashed).holders;
+            if self.to.is_none() {
+                keep_alive(&self.owners, &holders, &request, &cx).await;
+            } else if let Some(to) = holders.iter().find(|member| Some(member.place) == self.to) {
+                copy(to, &holders, &request, &cx).await;
+            }
+            Reply::nothing(&request)
+        })
+    }
+
+    fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
+        None
+    }
+}

@@ -1,0 +1,372 @@
+//! The first step of a write: takes the key's [lease](super::lease), reads what the owners hold, and chooses the leader.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use invalidation::MARKER_SUFFIX;
+use invalidation::internal::{is_catching_up, may_need_refill};
+use servers::clock::Micros;
+
+use super::effect::needs_value;
+use super::lease::KeyLease;
+use super::line::Line;
+use super::member::{Member, Missed, copyable};
+use super::owners::{Owners, Team};
+use super::placeholders::{self, Placed};
+use super::rivals::Demand;
+use super::uniques::tagged;
+use crate::route::engine::TaskContext;
+use crate::route::engine::task::Subrequest;
+use crate::route::pool::held::Held;
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::Reply;
+use crate::wire::request::{LEASE_TTL, Op, OwnedRequest, RequestRef, Value};
+
+/// How long a command lets a set go first whose placeholder it has found. That set may wait for the lease of a router which has
+/// stopped. A placeholder that stays longer is itself that of such a router.
+const YIELD_MAX: Duration = LEASE_TTL.saturating_add(Duration::from_millis(500));
+/// A batch of `add`s tries this often before it waits in line. Another router is probably creating the item, which then
+/// refuses them without a lease.
+const ADD_TRIES: u32 = 8;
+/// A server that has been marked down for this long counts as dead.
+const STALL_MAX: Duration = Duration::from_secs(10);
+
+/// Returns the requests for one key that wait at this moment. The first is always the same.
+pub(super) type Batch<'b> = &'b dyn Fn() -> Vec<Rc<OwnedRequest>>;
+
+/// What the owners of a key hold while this router has the lease.
+pub(super) struct Survey<'m> {
+    pub team: Team<'m>,
+    /// The holders that may be read and have answered, in order.
+    pub seen: Vec<(&'m Member, Held)>,
+    /// The owner that runs the commands, and keeps its item meanwhile. It is the first one that has the item, but
+    /// servers that are catching up come last.
+    pub leader: &'m Member,
+    /// What the leader holds. A set does not ask.
+    pub held: Held,
+    /// The leader's value, if a command needs it.
+    pub value: Option<Value>,
+    /// The replicas that got a placeholder together with the request for the lease.
+    pub placed: Option<Vec<Placed<'m>>>,
+    /// When the router sent the requests that got it the lease.
+    pub began: Micros,
+}
+
+impl<'m> Survey<'m> {
+    /// Takes the lease, and returns the requests that have waited until then. Later ones cannot rely on these reads.
+    /// Returns `None` at the deadline.
+    ///
+    /// A batch of `add`s does not wait for the lease if a get would find the item.
+    pub(super) async fn take(
+        owners: &'m Owners,
+        (lease, line, deadline): (&KeyLease<'m>, &Line<'m>, Micros),
+        (request, batch): (&Rc<OwnedRequest>, Batch<'_>),
+        missed: &mut Missed<'m>,
+        cx: &TaskContext,
+    ) -> Option<(Self, Vec<Rc<OwnedRequest>>)> {
+        let (mut is_first, mut unchanged, first_try) = (true, None, cx.now());
+        let (mut add_tries, mut busy_before) = (0, None);
+        loop {
+            let mut waiting = batch();
+            let is_trying = add_tries < ADD_TRIES && waiting.iter().all(|request| request.op == Op::Add);
+            // A router that has the lease at some server is next anyway, and must not wait for those that wait for it.
+            if !is_trying && lease.is_empty() && line.demand() == Demand::Contested {
+                let everyone = owners.in_order(&request.key, &request.hashed).everyone();
+                line.wait(&everyone, deadline, missed).await;
+                (is_first, waiting) = (false, batch());
+            }
+            let (team, batch) = (owners.of(&request.key, &request.hashed), waiting);
+            let everyone = team.everyone();
+            let stamp = || {
+                everyone
+                    .iter()
+                    .map(|member| member.account.changes())
+                    .sum::<u64>()
+            };
+            let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
+            // A router that asked everywhere again and again would keep the other servers' turns from its rival.
+            let only_at = busy_before.take().map(|busy| [busy]);
+            let asked = lease.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
+            let had_lease = asked.is_empty();
+            let looked = is_first.then(|| line.look(&everyone, missed));
+            // A placeholder without the lease saves a round trip. It would disturb a rival, so only a lone set risks it.
+            let is_set = std::mem::take(&mut is_first) && request.op == Op::Set && !owners.is_changing();
+            let is_well = |member: &&Member| {
+                member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
+            };
+            // A server that has just stalled may lack the item, so gets need the replica of another one.
+            let well = team
+                .holders
+                .iter()
+                .copied()
+                .filter(|member| is_set && is_well(member));
+            let has_stalled =
+                |member: &&Member| cx.worker().has_seen_stall() && is_catching_up(&member.account);
+            let (survey, busy) = match well.min_by_key(has_stalled) {
+                Some(leader) => {
+                    let followers = everyone.iter().filter(|member| !member.is(leader));
+                    let placeholders =
+                        placeholders::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
+                    let busy = lease.answered(asked, missed).await;
+                    let placed = placeholders.answered(request, missed, cx).await;
+                    (Self::of_set(team, leader, placed, missed, began), busy)
+                }
+                None => {
+                    let survey = Self::read(team, &batch, missed, cx);
+                    let busy = lease.answered(asked, missed).await;
+                    (survey.answered(owners, request, missed, began).await, busy)
+                }
+            };
+            if let Some(looked) = looked {
+                looked.await;
+            }
+            let first = survey.seen.first().map_or(Held::Unknown, |(_, held)| *held);
+            let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
+            match busy {
+                _ if (busy.is_some() || only_at.is_some()) && batch.iter().all(is_refused) => {
+                    return Some((survey.without_lease(), batch));
+                }
+                Some(_) if is_trying => {
+                    (add_tries, busy_before) = (add_tries + 1, busy);
+                    continue;
+                }
+                None if only_at.is_some() => continue,
+                Some(_) => line.note_rival(),
+                None => line.leave(),
+            }
+            // After a closed connection, requests can change places. A pending delete shows a write that shared no
+            // server with this one. In both cases, only a read after the lease was taken counts.
+            let is_outdated =
+                cx.connections_ended() != ended || stamp() != changes && survey.placed.is_none();
+            unchanged.take_if(|(_, held)| *held != survey.held);
+            let (since, _) = *unchanged.get_or_insert((began, survey.held));
+            if let Some(busy) = busy {
+                if lease.is_empty() {
+                    line.wait(&everyone, deadline, missed).await;
+                }
+                let has_lease = lease.wait_at(busy, deadline, missed).await;
+                line.note_rival();
+                has_lease.then_some(())?;
+            } else if is_outdated && !had_lease {
+                continue;
+            } else if survey.awaits_lease(request, missed, cx.now()) && cx.now() < deadline {
+                lease.release(missed).await;
+                lease.pause(first_try).await;
+            } else if survey.is_open(owners, request) && cx.now() < since.after(YIELD_MAX) {
+                lease.release(missed).await;
+                (cx.now() < deadline).then_some(())?;
+                lease.pause(since).await;
+            } else {
+                return Some((survey, batch));
+            }
+        }
+    }
+
+    /// Keeps only what a get would see. The other owners may be in the middle of a write.
+    fn without_lease(mut self) -> Self {
+        self.seen.truncate(1);
+        self
+    }
+
+    fn of_set(
+        team: Team<'m>,
+        leader: &'m Member,
+        placed: Vec<Placed<'m>>,
+        missed: &Missed<'m>,
+        began: Micros,
+    ) -> Self {
+        let next = team.holders.iter().copied().find(|member| !missed.has(member));
+        Self {
+            leader: next.filter(|_| missed.has(leader)).unwrap_or(leader),
+            team,
+            seen: Vec::new(),
+            held: Held::Unknown,
+            value: None,
+            placed: Some(placed),
+            began,
+        }
+    }
+
+    fn read(team: Team<'m>, batch: &[Rc<OwnedRequest>], missed: &Missed<'m>, cx: &TaskContext) -> Reads<'m> {
+        let (request, mut wants_value) = (&batch[0], batch.iter().any(|request| needs_value(request)));
+        let readable = team.holders.iter().copied();
+        let readable = readable.filter(|member| !missed.has(member) && member.may_read(&request.key));
+        let ask = |member: &'m Member| {
+            let read = match !member.has_failed.get() && std::mem::take(&mut wants_value) {
+                true => request.read_with_cas(),
+                false => request.describe(),
+            };
+            (member, read.map(|read| member.ask(&Rc::new(read), cx)))
+        };
+        let replies = readable.map(ask).collect();
+        Reads { team, replies }
+    }
+
+    /// Whether an owner that has failed with `error` may have the only copy that `request` needs. The more it looks
+    /// dead, the more must speak for that, because clients must be able to create items without it.
+    pub(super) fn may_lack_item(
+        &self,
+        request: &OwnedRequest,
+        (slow, error): (&Member, UpstreamError),
+        cx: &TaskContext,
+    ) -> bool {
+        let down_at = cx.worker().marked_down_at(&slow.server);
+        let may_lack_it = |(member, _): &(&Member, Held)| match error {
+            _ if host::without("LastCopyStays") => false,
+            UpstreamError::Timeout => member.is_filling() || may_need_refill(&member.account),
+            _ if cx.worker().cannot_connect(&slow.server) => false,
+            _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => may_need_refill(&member.account),
+            _ => is_catching_up(&member.account),
+        };
+        needs_last_copy(request)
+            && !self.seen.is_empty()
+            && match error {
+                UpstreamError::Late => !self.held.is_item() || is_catching_up(&self.leader.account),
+                _ => self.held.is_absent() && self.seen.iter().all(may_lack_it),
+            }
+    }
+
+    /// Whether the item may lie on a server that answers, but could not be read a moment ago.
+    fn awaits_lease(&self, request: &OwnedRequest, missed: &Missed<'m>, now: Micros) -> bool {
+        let is_unseen =
+            |member: &&&Member| !missed.has(member) && self.seen.iter().all(|(other, _)| !other.is(member));
+        let mut unseen = self.team.holders.iter().filter(is_unseen);
+        let last_copy = || {
+            self.held.is_absent()
+                && needs_last_copy(request)
+                && self
+                    .seen
+                    .iter()
+                    .all(|(member, _)| may_need_refill(&member.account))
+        };
+        request.op != Op::Set
+            && !self.held.is_item()
+            && unseen.any(|member| member.is_readable_soon(&request.key, last_copy(), now))
+    }
+
+    /// Whether the answer to `request` depends on a replica that another request has claimed. That request may be a set
+    /// which waits for the lease, and has not taken effect.
+    fn is_open(&self, owners: &Owners, request: &Rc<OwnedRequest>) -> bool {
+        let mut placeholders = self
+            .seen
+            .iter()
+            .filter(|(_, held)| matches!(held, Held::Placeholder(_)));
+        if self.held.is_absent() {
+            return request.op != Op::Set && placeholders.next().is_some();
+        }
+        let unique = request
+            .cas_checked()
+            .filter(|unique| !self.has_unique(owners, request, *unique));
+        let issuer = unique.and_then(|unique| self.issuer(owners, request, unique));
+        placeholders.any(|(member, _)| issuer.is_some_and(|(issuer, _)| issuer.is(member)))
+    }
+
+    /// Whether some copy of the item has the cas unique that a client knows. The replicas of a marker can differ, so only
+    /// the leader's counts.
+    pub(super) fn has_unique(&self, owners: &Owners, request: &OwnedRequest, unique: u64) -> bool {
+        self.seen.iter().any(|(member, held)| {
+            let counts = member.is(self.leader) || !request.key.ends_with(MARKER_SUFFIX);
+            counts && *held == Held::Item(tagged(unique, owners.tag(member, &request.key, &request.hashed)))
+        })
+    }
+
+    /// The replica that a client's cas unique most likely comes from, and the number without its tag.
+    pub(super) fn issuer(
+        &self,
+        owners: &Owners,
+        request: &OwnedRequest,
+        unique: u64,
+    ) -> Option<(&'m Member, u64)> {
+        let plain = |member| {
+            (
+                member,
+                tagged(unique, owners.tag(member, &request.key, &request.hashed)),
+            )
+        };
+        let all = self.seen.iter().map(|(member, _)| plain(*member));
+        all.min_by_key(|(_, plain)| *plain)
+    }
+}
+
+/// Whether a wrong miss would reset a counter or free a lock.
+fn needs_last_copy(request: &OwnedRequest) -> bool {
+    !request.op.leaves_old() && !request.op.is_get() && !request.key.ends_with(MARKER_SUFFIX)
+}
+
+/// Reads of the owners that are under way.
+struct Reads<'m> {
+    team: Team<'m>,
+    replies: Vec<(&'m Member, Option<Subrequest>)>,
+}
+
+impl<'m> Reads<'m> {
+    async fn answered(
+        self,
+        owners: &Owners,
+        request: &Rc<OwnedRequest>,
+        missed: &mut Missed<'m>,
+        began: Micros,
+    ) -> Survey<'m> {
+        let mut found: Vec<(&Member, Held, Option<Reply>)> = Vec::new();
+        for (member, reply) in self.replies {
+            let reply = match reply {
+                Some(reply) => Some(reply.await),
+                None => None,
+            };
+            let read = match request.extends_item() && !request.has_condition() {
+                true => Held::lasting,
+                false => Held::of,
+            };
+            match reply.as_ref().map_or(Ok(Held::Unknown), read) {
+                _ if missed.has(member) || !member.may_read(&request.key) => {}
+                Ok(held) => {
+                    member.lease_lacks_since.set(None);
+                    found.push((member, held, reply));
+                }
+                Err(failure) => missed.add(member, failure),
+            }
+        }
+        // A route above this one has placeholders of its own. They count as items for the requests that make and end them.
+        let is_named = |(member, held, _): &(&Member, Held, _)| {
+            let tag = || owners.tag(member, &request.key, &request.hashed);
+            matches!(held, Held::Placeholder(cas) if request.cas_checked() == Some(tagged(*cas, tag())))
+        };
+        if found.iter().all(|(_, held, _)| held.is_absent())
+            && (found.iter().any(is_named) || RequestRef::from(request).is_placeholder())
+        {
+            for (_, held, _) in &mut found {
+                if let Held::Placeholder(cas) = *held {
+                    *held = Held::Item(cas);
+                }
+            }
+        }
+        // The replicas of a marker can differ, so the first one always counts.
+        let may_lose_it =
+            |member: &Member| is_catching_up(&member.account) && !request.key.ends_with(MARKER_SUFFIX);
+        let best = found.iter().min_by_key(|(member, held, _)| {
+            (
+                !held.is_item(),
+                *held != Held::Unknown,
+                held.is_item() && may_lose_it(member),
+            )
+        });
+        let answering = self
+            .team
+            .holders
+            .iter()
+            .copied()
+            .find(|member| !missed.has(member));
+        Survey {
+            leader: best
+                .map(|(leader, ..)| *leader)
+                .or(answering)
+                .unwrap_or(self.team.holders[0]),
+            held: best.map_or(Held::Unknown, |(_, held, _)| *held),
+            value: best.and_then(|(_, _, reply)| copyable(reply.as_ref()?)),
+            seen: found.iter().map(|(member, held, _)| (*member, *held)).collect(),
+            team: self.team,
+            placed: None,
+            began,
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The writes to a pool with replicas. Those for one key wait for each other, whichever worker has got them. They share a
+//! [lease](super::lease), so a router asks for it once.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use invalidation::MARKER_SUFFIX;
+
+use super::member::Missed;
+use super::owners::Owners;
+use super::pace::Pace;
+use super::restore::Repairs;
+use super::rivals::Rivals;
+use super::write::{Order, Purpose, Written, write};
+use crate::route::engine::TaskContext;
+use crate::route::engine::queues::KeyQueues;
+use crate::route::pool::held::Held;
+use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
+use crate::wire::failure::UpstreamError;
+use crate::wire::reply::{Kind, Reply};
+use crate::wire::request::{Op, OwnedRequest};
+
+/// How many writes share one turn.
+const BATCH_MAX: usize = 1024;
+/// The keys are spread over this many locks, so that workers seldom wait for one.
+const SHARDS: usize = 64;
+
+/// What the workers share for the writes to one pool. Gets use none of it.
+pub(super) struct SharedWrites {
+    queues: Box<[KeyQueues<OwnedRequest, Reply>]>,
+    hasher: ahash::RandomState,
+    rivals: Rivals,
+}
+
+impl Default for SharedWrites {
+    fn default() -> Self {
+        Self {
+            queues: (0..SHARDS).map(|_| KeyQueues::default()).collect(),
+            hasher: ahash::RandomState::new(),
+            rivals: Rivals::default(),
+        }
+    }
+}
+
+impl SharedWrites {
+    fn queues(&self, key: &[u8]) -> &KeyQueues<OwnedRequest, Reply> {
+        &self.queues[usize::try_from(self.hasher.hash_one(key) % SHARDS as u64).unwrap_or(0)]
+    }
+}
+
+pub(super) struct Writes {
+    pub owners: Rc<Owners>,
+    pub repairs: Repairs,
+    pace: Pace,
+    lease_wait_max: Duration,
+    shared: Arc<SharedWrites>,
+}
+
+fn no_lease() -> Reply {
+    Reply::server_error("other writes of the key take too long: try again")
+}
+
+impl Writes {
+    pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>) -> Self {
+        let timeouts = owners.members.iter().map(|member| member.server.server_timeout);
+        Self {
+            lease_wait_max: LEASE_AFTER_TIMEOUT.saturating_add(timeouts.fold(SHORT_DEFAULT, Duration::max)),
+            owners: Rc::clone(owners),
+            repairs: Repairs::new(owners),
+            pace: Pace::new(owners),
+            shared: Arc::clone(shared),
+        }
+    }
+
+    pub(super) async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
+        let found = self.read_before_add(request, cx).await;
+        if let Some(refusal) = found.and_then(|held| held.refusal(request)) {
+            return refusal;
+        }
+        let mut purpose = match found {
+            Some(Held::Nothing) => Purpose::NewItem,
+            _ => Purpose::Commands,
+        };
+        // A set that fails costs its item, so the wait begins again after a pause of the router.
+        let arrived = cx.now();
+        let deadline = || {
+            arrived
+                .max(cx.worker().resumed_at.get())
+                .after(self.lease_wait_max)
+        };
+        let queues = self.shared.queues(&request.key);
+        let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
+        cx.worker().has_joined_line.set(true);
+        if let Some(reply) = place.result().await {
+            return reply;
+        }
+        let waiting = RefCell::default();
+        let batch = || {
+            waiting.replace(place.waiting(BATCH_MAX));
+            let waiting = waiting.borrow();
+            let others = waiting.iter().skip(1).map(|waiter| Rc::new(waiter.job.clone()));
+            [Rc::clone(request)].into_iter().chain(others).collect()
+        };
+        while cx.now() < deadline() {
+            let order = Order {
+                request,
+                batch: &batch,
+                purpose: std::mem::replace(&mut purpose, Purpose::Commands),
+                deadline: deadline(),
+            };
+            let Some(Written {
+                replies,
+                lacking,
+                began,
+            }) = write(&self.owners, &self.shared.rivals, order, cx).await
+            else {
+                continue;
+            };
+            let lacking = Vec::from_iter(lacking.iter().map(|member| &self.owners.members[member.place]));
+            let reply = place.answer(&waiting.take(), replies);
+            if let Some(reply) = &reply {
+                self.pace.note(&self.owners, request, began, reply, cx);
+            }
+            match reply {
+                // The client's next get must find the item that has refused its write.
+                Some(refusal) if matches!(refusal.kind(), Kind::NotStored | Kind::Exists) => {
+                    drop(place);
+                    self.repairs.run(&lacking, request, cx).await;
+                    return refusal;
+                }
+                reply => {
+                    self.repairs.begin(&lacking, request, cx);
+                    if let Some(reply) = reply {
+                        return reply;
+                    }
+                }
+            }
+        }
+        no_lease()
+    }
+
+    /// Lets all owners miss a `set`. It needs no lease, because it changes nothing at the servers.
+    pub(super) async fn shed(&self, request: &OwnedRequest, cx: &TaskContext) -> Reply {
+        let (everyone, mut missed) = (
+            self.owners.of(&request.key, &request.hashed).everyone(),
+            Missed::default(),
+        );
+        for member in everyone {
+            let failure = member.failure(UpstreamError::Late);
+            missed.add(member, failure.failing_as(member.server.set_failure()));
+        }
+        missed.announce(request, cx).await;
+        missed.answer_missing(
+            missed.failure.clone().unwrap_or_else(no_lease),
+            self.owners.ledger(),
+        )
+    }
+
+    /// What a get would find at once. An item refuses the `add`, so clients that wait for a lock do not delay its holder.
+    ///
+    /// A follower can hold a marker that the leader never had, so only a lease decides about markers.
+    async fn read_before_add(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Held> {
+        if request.op != Op::Add || request.key.ends_with(MARKER_SUFFIX) {
+            return None;
+        }
+        let mut holders = self
+            .owners
+            .in_order(&request.key, &request.hashed)
+            .holders
+            .into_iter();
+        let first = holders.find(|member| member.may_read(&request.key) && !member.has_failed.get())?;
+        let held = Held::of(&first.ask(&Rc::new(request.describe()?), cx).await);
+        first.has_failed.set(held.is_err());
+        held.ok().filter(|_| first.may_read(&request.key))
+    }
+
+    /// Gives all owners of the key the value of the first one that has it. Returns an error if that took too long.
+    pub(super) async fn equalize(&self, request: &OwnedRequest, cx: &TaskContext) -> Option<Reply> {
+        let request = &Rc::new(request.peek()?);
+        let order = Order {
+            request,
+            batch: &|| vec![Rc::clone(request)],
+            purpose: Purpose::EqualCopies,
+            deadline: cx.now().after(self.lease_wait_max),
+        };
+        while cx.now() < order.deadline
+            && let Some(written) = write(&self.owners, &self.shared.rivals, order, cx).await
+        {
+            if !written.replies.is_empty() {
+                return None;
+            }
+        }
+        Some(no_lease())
+    }
+}
