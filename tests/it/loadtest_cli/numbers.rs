@@ -154,10 +154,24 @@ fn the_short_answer_begins_with_its_verdict_and_keeps_what_can_turn_it() {
         ),
         (
             "--to 10 --database 6k",
-            "Resize warm or cold",
+            "You may resize warm or cold",
             &["2 servers in one step"],
         ),
-        ("--to 10", "Resize warm", &["instead of 1,000", "add --database"]),
+        (
+            "--to 10",
+            "Resize warm",
+            &["instead of 1,000", "add --database", "--value-size"],
+        ),
+        (
+            "--to 9 --copies 2 --database 50k",
+            "You may resize",
+            &["Restarts one server at a time, each when"],
+        ),
+        (
+            "--to 8 --copies 2 --evictions 9 --database 12k",
+            "A restart is safe",
+            &["Restarts one server at a time, each when"],
+        ),
         ("--to 10 --database 900", "Check --database", &[]),
         (
             "--to 4 --bytes 450MiB -m 100",

@@ -10,6 +10,7 @@ use crate::report::survival::{reads, share, time};
 use crate::report::table::wrapped;
 
 const LABEL_WIDTH: usize = 10;
+const IN_TURN: &str = "one server at a time, each when the replicas are in sync";
 
 /// What to do, and the figure that decides it.
 pub(super) fn verdict(calculation: &Calculation<'_>) -> String {
@@ -67,7 +68,7 @@ pub(super) fn verdict(calculation: &Calculation<'_>) -> String {
     let steps = calculation.cold_steps(&calculation.cold[0].spread);
     let answer = match cold >= warm || steps.is_some_and(|steps| steps.servers == args.from.abs_diff(args.to))
     {
-        true => "Resize warm or cold",
+        true => "You may resize warm or cold",
         false => "Resize warm",
     };
     format!("{doubt}{answer}. Cold, your database would get {}.", load(cold))
@@ -83,10 +84,11 @@ fn in_steps(calculation: &Calculation<'_>, steps: Option<Steps>, all: u64) -> St
     };
     let (some, pause) = (servers(step), time(pause_seconds));
     match calculation.replicas {
+        _ if all == 1 => "in one step".to_owned(),
         _ if step == all => format!("{some} in one step"),
         1 => format!("{some} at a time, {pause} apart"),
         replicas if pause_seconds == 0.0 || (step >= replicas && !calculation.memory.is_full) => {
-            "one server at a time, each when the replicas are in sync".to_owned()
+            IN_TURN.to_owned()
         }
         _ => format!("{some} at a time, {pause} apart and with the replicas in sync"),
     }
@@ -106,12 +108,12 @@ fn cold(calculation: &Calculation<'_>) -> String {
 
 fn restarts(calculation: &Calculation<'_>) -> String {
     let (from, to) = (calculation.args.from, calculation.args.to);
-    let today = in_steps(calculation, calculation.restart_steps(from, 1.0), from);
-    let then = in_steps(
-        calculation,
-        calculation.restart_steps(to, calculation.memory.kept),
-        to,
-    );
+    let advice = |all, kept| match calculation.restart_steps(all, kept) {
+        // Whatever the database can take, this would lose sessions and locks.
+        Some(steps) if (2..=steps.servers).contains(&calculation.replicas) => IN_TURN.to_owned(),
+        steps => in_steps(calculation, steps, all),
+    };
+    let (today, then) = (advice(from, 1.0), advice(to, calculation.memory.kept));
     match to < from && then != today {
         true => format!("{today}; after the resize, {then}"),
         false => today,
@@ -183,7 +185,7 @@ fn assumptions(calculation: &Calculation<'_>) -> Option<String> {
     let needs_size = (args.from != args.to || calculation.replicas > 1) && !is_sized;
     let has_room = calculation.replicas > 1 && !memory.is_full && site.evictions.is_none();
     let all = [
-        needs_size.then(|| "1 KiB values (--bytes)".to_owned()),
+        needs_size.then(|| "1 KiB values (--value-size or --bytes)".to_owned()),
         has_room.then(|| "servers that evict nothing (--evictions)".to_owned()),
         (site.busiest.is_none() && args.from > 1).then_some(busiest),
     ];

@@ -425,6 +425,10 @@ impl<'a> Calculation<'a> {
     fn restart_advice(&self, all: u64, kept: f64) -> String {
         let fleet = format!("({}, {})", servers(all), self.cold[0].name);
         match self.restart_steps(all, kept) {
+            Some(steps) if steps.servers == all && self.replicas > 1 => format!(
+                "Restart one server at a time, so that the items stay. The database can take a restart of all servers at \
+                 once {fleet}."
+            ),
             Some(steps) if steps.servers == all => {
                 format!("The database can take a restart of all servers at once {fleet}.")
             }
