@@ -33,6 +33,8 @@ pub struct Pool {
     pub evictions_per_second: f64,
     /// The share of the reads that go to the busiest server first.
     pub busiest: f64,
+    /// How long the youngest server has run. Its sample knows no key from before.
+    pub uptime_seconds: Option<u64>,
     /// Empty if the servers' samples give no estimate. `no_rows` then says why.
     pub rows: Vec<Row>,
     pub no_rows: Option<String>,

@@ -10,10 +10,13 @@ use crate::command::progress;
 use crate::forecast::{Fleet, Member, Model};
 use crate::number::{bytes, percent, whole};
 use crate::report::change::Usual;
+use crate::report::survival::time;
 use crate::table;
 
 /// A store cannot be simulated with less memory.
 const SERVER_BYTES_MIN: f64 = (1 << 20) as f64;
+/// Until then, a server's sample includes its first fill.
+const YOUNG_SECONDS: u64 = 600;
 
 /// A row of the table. [`Change::Other`] is the memory that the user has asked for.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +54,20 @@ fn counted(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// A cache that is still filling looks like one that needs no more memory.
+fn unsettled(pool: &Pool) -> Option<String> {
+    match pool.uptime_seconds.filter(|seconds| *seconds < YOUNG_SECONDS) {
+        Some(seconds) => Some(format!(
+            "A server has run for only {}, and counts older keys as new, so the rows can be far off. Ask again when \
+             the hit rate is steady.",
+            time(seconds as f64)
+        )),
+        None => (pool.evictions_per_second <= 0.0).then(|| {
+            "No server evicts. If the cache is still filling, ask again when its memory has stopped growing.".to_owned()
+        }),
+    }
+}
+
 impl Layouts {
     /// Takes the rows that a running cluster has estimated, with the model of its dashboard.
     pub(super) fn of_cluster(pool: &Pool, planned: Option<&Planned>) -> Result<Self, String> {
@@ -84,7 +101,7 @@ impl Layouts {
             memory_bytes: pool.memory_bytes,
             rows,
             asked,
-            warnings: Vec::new(),
+            warnings: Vec::from_iter(unsettled(pool)),
         })
     }
 
@@ -251,6 +268,7 @@ impl Layouts {
             "memory_bytes": self.memory_bytes,
             "reads_per_second": self.usual.reads,
             "rows": Vec::from_iter(self.rows.iter().map(row)),
+            "warnings": self.warnings,
         });
         format!("{document:#}\n")
     }

@@ -188,6 +188,7 @@ impl Evidence {
         (pool.memory_bytes, pool.item_bytes) = (limits.min().unwrap_or(0), sum("bytes"));
         (pool.reads_per_second, pool.hit_rate) = (self.reads.gets(), self.reads.hit_rate());
         pool.busiest = self.reads.busiest();
+        pool.uptime_seconds = self.servers.iter().map(|server| server.number("uptime")).min();
         let keys_per_item = match pool.copies > 1 && sum("evictions") > 0 {
             true => keys::per_item(&admin.shared, &view.pool.servers).await,
             false => None,
