@@ -102,7 +102,7 @@ fn of_pool(pool: &Pool) -> String {
     let mut out = table(headings, &Vec::from_iter(pool.servers.iter().map(row)));
     out += &paragraph(
         "",
-        "These sizes count the items alone, in memory and on flash. USED in `hearth status` is memory only, with the index and the gaps between items.",
+        "These sizes count the items alone, in memory and on flash. `hearth status` shows memory only, with the index and the gaps between items.",
     );
     out += "\n";
     let moves = match pool.moved_share {

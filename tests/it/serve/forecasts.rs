@@ -82,6 +82,7 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         "4 machines",
         "1 replica ",
         "3 replicas",
+        "Warning: A server has run for only",
     ] {
         assert!(table.contains(row), "{row}: {table}");
     }
@@ -103,6 +104,11 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         "{counted}: {answer}"
     );
     assert!(site.hearth(1, &resize).contains("They evict replicas"));
+    let status: Value = serde_json::from_str(&site.hearth(1, "status --json")).expect("JSON");
+    assert!(
+        status["held"]["is_lower_limit"] == true && number(&status["held"]["items"]) < held,
+        "{held}: {status}"
+    );
 
     site.crash(3);
     let (code, said) = run(&site.command(1, "forecast"));

@@ -49,11 +49,12 @@ impl<'p> Capacity<'p> {
     }
 }
 
-/// What the pool of members holds, with each key counted once. If servers evict, some keys have a single replica, so
-/// that there are somewhat more.
+/// What the pool of members holds, with each key counted once.
 #[derive(Debug, Serialize)]
 pub(super) struct Held {
     items: u64,
+    /// Whether servers have evicted replicas. Some keys then have a single one, so there are more than `items`.
+    is_lower_limit: bool,
     bytes: u64,
     /// `None` unless each server has reported its limit.
     usable_bytes: Option<u64>,
@@ -88,6 +89,8 @@ impl Held {
             (pool.copies.min(servers.len()) < 2 && whole.len() == servers.len()).then(|| once(|it| it.2));
         Some(Self {
             items: once(|it| it.0),
+            is_lower_limit: pool.copies.min(servers.len()) > 1
+                && servers.iter().any(|it| it.evictions > Some(0)),
             bytes: once(|it| it.1),
             usable_bytes: Capacity::of(pool).map(|it| it.usable_bytes).or(unreplicated),
             full,
@@ -96,8 +99,9 @@ impl Held {
 
     pub(super) fn summary(&self) -> String {
         format!(
-            "{} full: about {} items in {}, each counted once",
+            "{} full: {} {} items in {}, each counted once",
             percent(self.full),
+            if self.is_lower_limit { "at least" } else { "about" },
             count(self.items),
             bytes(self.bytes)
         )

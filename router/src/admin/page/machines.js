@@ -27,7 +27,7 @@ const arrangeForMember = () => {
 const drawAnswers = ({ held, may_stop: mayStop, machines, problems }) => {
   put("full-now", amount(held?.full, "percent"));
   const room = held?.usable_bytes ? ` of ${amount(held.usable_bytes, "bytes")} usable` : "";
-  put("full-note", held ? `About ${plural(held.items, "item", "items")} in ${amount(held.bytes, "bytes")}${room}, each counted once` : "No server is in sync.");
+  put("full-note", held ? `${held.is_lower_limit ? "At least" : "About"} ${plural(held.items, "item", "items")} in ${amount(held.bytes, "bytes")}${room}, each counted once` : "No server is in sync.");
   const [tone, word] = { yes: ["good", "Yes"], not_yet: ["warn", "Not yet"] }[mayStop.answer] ?? ["warn", "No"];
   Object.assign(byId("stop-now"), { textContent: word, className: `biggest ${tone}` });
   const evicts = machines.some((machine) => machine.evictions) ? ", unless they have evicted it" : "";

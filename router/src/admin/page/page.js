@@ -228,7 +228,7 @@ const drawScopes = (status, cluster) => {
   Object.assign(byId("scope"), { textContent: scope, className: tone });
   for (const note of document.querySelectorAll(".lacking")) note.textContent = lacking;
   for (const note of document.querySelectorAll(".alone")) note.textContent = hasOthers ? `of ${own} alone` : "";
-  put("events-note", cluster.routers.length > 1 ? `as ${own} saw them. Costs are those of all clients` : "");
+  put("events-note", cluster.routers.length > 1 ? `as ${own} saw them. Costs are summed over the routers that answer` : "");
 };
 
 /* The pending deletes of all routers. Those of the others come with the checks, so they can be some seconds old. */
