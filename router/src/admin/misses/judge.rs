@@ -144,7 +144,10 @@ impl Case<'_> {
             _ => self.by_own_note(certain.or(unstored)),
         };
         match classify(evidence) {
-            Reason::Evicted => (Reason::Evicted, self.removal_of_servers()),
+            Reason::Evicted => (
+                Reason::Evicted,
+                self.removal_of_servers().or_else(|| self.lost_replica()),
+            ),
             reason => (reason, loss.and_then(|loss| self.blame(loss.mark, loss.signs))),
         }
     }
@@ -216,6 +219,21 @@ impl Case<'_> {
         let mut old = before.addresses();
         old.any(|old| after.addresses().all(|new| new != old))
             .then_some(Blame::Doubtful(loss.mark))
+    }
+
+    /// A key that one server has evicted would still hit if its other replica were not down, or had not been emptied.
+    fn lost_replica(&self) -> Option<Blame> {
+        let servers = Some(&self.place.servers).filter(|servers| servers.len() > 1)?;
+        let has_emptied = |loss: &&Loss| {
+            let is_ours =
+                matches!(&loss.keys, Keys::OfServers(lost, _) if servers.iter().any(|it| lost.contains(it)));
+            let is_later = self.note().is_none_or(|note| note.at <= loss.at);
+            is_ours && is_later && loss.is_certain && loss.reason == Reason::NodeCold
+        };
+        let emptied = self.losses.iter().rfind(has_emptied).map(|loss| loss.mark);
+        emptied
+            .max(self.outage.map(|(mark, _)| mark))
+            .map(Blame::Doubtful)
     }
 
     /// The evidence without a finding of a node. A server's signs show what else can have happened to the key, and
@@ -381,6 +399,8 @@ mod tests {
         signs: Signs,
         loss: Option<(Keys, Reason, bool)>,
         is_unanswered: bool,
+        servers: &'static [&'static str],
+        outage: Option<(MarkId, bool)>,
     }
 
     fn stored(expires: Tick) -> Story {
@@ -390,6 +410,8 @@ mod tests {
             signs: Signs::default(),
             loss: None,
             is_unanswered: false,
+            servers: &["a:1"],
+            outage: None,
         }
     }
 
@@ -431,11 +453,15 @@ mod tests {
                 place: &Place {
                     pool: "main".to_owned(),
                     key: key.to_vec(),
-                    servers: vec![Address::written("a:1")],
+                    servers: self
+                        .servers
+                        .iter()
+                        .map(|server| Address::written(server))
+                        .collect(),
                 },
                 finding: self.finding,
                 signs,
-                outage: None,
+                outage: self.outage,
                 losses: &Vec::from_iter(loss),
             };
             case.judge()
@@ -499,6 +525,31 @@ mod tests {
         );
         let flushed = stored(at(70)).after(Keys::All, Reason::Invalidated, true);
         assert_eq!(flushed.judge(), (Reason::Invalidated, None));
+    }
+
+    #[test]
+    fn an_eviction_may_be_due_to_the_loss_of_the_other_replica() {
+        let evicted = stored(Tick::NEVER).with(|story| {
+            (story.servers, story.finding) = (&["a:1", "b:1"], Finding::Vanished);
+            story.signs.evicted = Some(at(90));
+        });
+        let emptied = |address| evicted.clone().after(server(address), Reason::NodeCold, true);
+        let doubtful = Some(Blame::Doubtful(mark()));
+        for (story, blame) in [
+            (evicted.clone(), None),
+            (
+                evicted.clone().with(|story| story.outage = Some((mark(), false))),
+                doubtful,
+            ),
+            (emptied("b:1"), doubtful),
+            (emptied("c:1"), None),
+            (
+                evicted.clone().after(server("b:1"), Reason::NodeCold, false),
+                None,
+            ),
+        ] {
+            assert_eq!(story.judge(), (Reason::Evicted, blame));
+        }
     }
 
     #[test]
