@@ -368,7 +368,9 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     });
     assert!(asked.len() > 100, "{} queries", asked.len());
     all_answered(&prometheus, asked);
+    let mut in_zone = Client::connect(coordinator.addr());
     eventually(TIMEOUT, "each group of rules has had its turn", || {
+        (0..100).for_each(|key| drop(in_zone.get(&format!("key:{key}"))));
         rules_are_healthy(&prometheus)
     });
     let of_load_test = include_str!("../../ops/grafana/dashboards/loadtest.json");

@@ -225,7 +225,7 @@ fn a_recording_of_a_pool_with_replicas_has_each_request_once_and_knows_the_repli
                     "--servers",
                     &list,
                     "--rows",
-                    "3000",
+                    "12000",
                     "--for",
                     "5m",
                     "-o",
@@ -251,8 +251,11 @@ fn a_recording_of_a_pool_with_replicas_has_each_request_once_and_knows_the_repli
         (shares[0] - 0.75).abs() < 0.03 && (shares[1] - 0.25).abs() < 0.03,
         "{shares:?}"
     );
-    let said = loadtest(&[&["forecast", "--recording", &file, "--restart", "n2"]], 1);
-    assert!(said.contains("hold 2 replicas"), "{said}");
+    let said = loadtest(&[&["forecast", "--recording", &file, "--restart", "n2"]], 0);
+    assert!(
+        said.contains("one machine down") && said.contains("and 2 replicas"),
+        "{said}"
+    );
     let said = loadtest(
         &[&[
             "resize",

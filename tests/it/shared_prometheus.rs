@@ -272,12 +272,18 @@ fn each_part_of_a_dashboard_shows_the_chosen_cluster_or_says_why_it_is_empty() {
         eventually(TIMEOUT, "each empty panel says why", || view.empty_panels(""));
     }
     let of_nodes = ["Commands of cache-nodes by result", "CPU of cache-nodes"];
+    let of_members = ["Items, each counted once", "Replicas in sync", "Coordinator"];
     for (view, router, wanted) in [(&main, &routers[0], &[][..]), (&stock, &of_stock, &of_nodes)] {
-        eventually(TIMEOUT, "only figures of cache-nodes are missing", || {
-            store_and_read(router, "old:");
-            let empty = view.empty_panels("cluster")?;
-            (empty == wanted).then_some(()).ok_or(format!("{empty:?}"))
-        });
+        let wanted = BTreeSet::from_iter(wanted.iter().copied().chain(of_members));
+        eventually(
+            TIMEOUT,
+            "only figures of cache-nodes and members are missing",
+            || {
+                store_and_read(router, "old:");
+                let empty = BTreeSet::from_iter(view.empty_panels("cluster")?);
+                (empty == wanted).then_some(()).ok_or(format!("{empty:?}"))
+            },
+        );
     }
 
     // All routers are idle from here on.
