@@ -91,6 +91,34 @@ fn gets_that_arrive_while_the_router_is_paused_hit() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn a_router_on_a_busy_machine_loses_no_hit_while_a_server_is_silent() {
+    for (runs_ms, waits_ms) in [(5, 40), (10, 60), (30, 70), (60, 90)] {
+        let misses = in_cluster(cluster(2, 2), async move |world| {
+            let mut talk = store_pages(&world, 10, 1).await;
+            set_links(&world, 0, Link::Holds);
+            let starved = world.clone();
+            spawn_local(async move {
+                let machine = starved.machine(Process::Router(0));
+                loop {
+                    machine.pause();
+                    sleep(Duration::from_millis(waits_ms)).await;
+                    machine.resume();
+                    sleep(Duration::from_millis(runs_ms)).await;
+                }
+            });
+            let mut misses = 0;
+            for page in (0..10).cycle().take(1500) {
+                misses += usize::from(talk.ask(&format!("get {PAGE}{page}~"), 1).await.0.len() == 1);
+                sleep(Duration::from_millis(7)).await;
+            }
+            misses
+        });
+        assert_eq!(misses, 0, "it runs for {runs_ms} ms, and waits for {waits_ms} ms");
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn a_reply_that_takes_several_timeouts_to_arrive_is_delivered() {
     for replicas in [1, 2] {
         in_cluster(cluster(1, replicas), async |world| {

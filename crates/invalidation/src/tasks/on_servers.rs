@@ -348,7 +348,8 @@ impl Poller {
                         sleep(POLL_PAUSE_MIN).await;
                     }
                 }
-                Outcome::Failed | Outcome::Refused => sleep(POLL_EVERY).await,
+                // A poll that has failed slowly has used up part of the read lease, so it counts towards the pause.
+                Outcome::Failed | Outcome::Refused => sleep_until((began + POLL_EVERY).into()).await,
             }
         }
     }
