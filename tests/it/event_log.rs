@@ -184,7 +184,9 @@ fn a_flush_is_an_event_only_at_the_servers_that_accept_it() {
                     .ok_or(String::new())
             });
         };
-        await_round("before");
+        let mut first = Client::connect(servers[0].addr());
+        (0..10).for_each(|key| first.set(&format!("kept{key}"), "x"));
+        ["early", "before"].into_iter().for_each(&mut await_round);
         Client::connect(router.addr()).ask("flush_all");
         let messages = || {
             Vec::from_iter(

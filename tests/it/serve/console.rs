@@ -198,3 +198,42 @@ fn prometheus_needs_one_target_for_each_machine_and_finds_nothing_wrong_with_a_b
         });
     });
 }
+
+#[test]
+#[ignore = "waits for the routers' rounds"]
+fn no_client_is_blamed_when_a_joining_machine_is_emptied() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    let readers = [2, 3].map(|at| (site.client(at), keys("key", 20)));
+    while_reading(readers.into(), || {
+        site.crash(4);
+        site.status_says(2, 1, &["web4 is down"]);
+        site.hearth(2, "remove web4 --yes");
+        site.has_servers("web2=2 web3=3");
+        std::fs::remove_dir_all(site.path("state4")).expect("it had a state");
+        site.boot(&[(4, ""), (5, "")]);
+        site.has_servers("web2=2 web3=3 web4=4 web5=5");
+        for at in [2, 4, 5] {
+            eventually(TIMEOUT, "it has asked web3", || {
+                let metrics = scrape::metrics(admin(&site, at));
+                let items = scrape::sum(&metrics, "router_server_items", &["server=\"web3\""]);
+                (items > 0.0).then_some(()).ok_or(String::new())
+            });
+        }
+
+        // A router that has seen this flush has also seen the earlier ones.
+        assert_eq!(Client::connect(site.server(3)).ask("flush_all"), "OK");
+        for at in [2, 4, 5] {
+            let events = eventually(TIMEOUT, "the flush is an event", || {
+                let events = json(&site, at, "/misses")["events"].to_string();
+                match events.contains("emptied web3") || events.contains("web3 was emptied") {
+                    true => Ok(events),
+                    false => Err(events),
+                }
+            });
+            assert!(
+                !events.contains("emptied web4") && !events.contains("emptied web5"),
+                "{events}"
+            );
+        }
+    });
+}

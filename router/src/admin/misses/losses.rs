@@ -431,7 +431,8 @@ impl Losses {
             (loss.is_certain, loss.is_inherited) = (is_certain, report.is_inherited);
         }
         match flushed[..] {
-            [] => {}
+            // Routers flush a new server before it joins, which costs nothing.
+            _ if flushed.iter().all(|report| report.before.0.is_empty) => {}
             _ if flushed.len() >= answered.max(2).min(scene.servers.len()) => {
                 self.reported_flush = Some(scene.now);
                 self.flush_of_all(scene, scene.now);

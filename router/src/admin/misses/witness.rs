@@ -6,6 +6,8 @@ use super::poll::Figures;
 
 /// The stores or deletes per second that the routers' own items can cause.
 const OWN_ITEMS_PER_SECOND: u64 = 3;
+/// The items that routers keep on a server for themselves.
+const OWN_ITEMS: u64 = 4;
 /// How long another client's last store leaves this router's notes in doubt.
 const SHARED_SECONDS: u32 = 3600;
 /// How long the items that a server had before this router met it count as unknown.
@@ -48,6 +50,8 @@ pub(super) struct Signs {
     pub had_items: Option<Tick>,
     /// Whether the server has a sample of its own, and tells what it knows.
     pub has_sample: bool,
+    /// Whether its last answer showed no more items than routers keep for themselves.
+    pub is_empty: bool,
 }
 
 impl Signs {
@@ -70,6 +74,7 @@ impl Signs {
             stored_by_others: self.stored_by_others.max(other.stored_by_others),
             had_items: self.had_items.max(other.had_items),
             has_sample: self.has_sample && other.has_sample,
+            is_empty: self.is_empty && other.is_empty,
         }
     }
 }
@@ -104,6 +109,7 @@ impl Witness {
     pub(super) fn observe(&mut self, new: Sighting) -> Option<Change> {
         let (now, signs) = (Some(new.at), &mut self.signs);
         signs.has_sample = new.figures.sample_level.is_some();
+        signs.is_empty = new.figures.items <= OWN_ITEMS;
         let Some(last) = self.last.replace(new.clone()) else {
             signs.evicted = now.filter(|_| new.figures.evictions > 0);
             let has_unseen = new.figures.items > new.own[1].stores + OWN_ITEMS_PER_SECOND;
