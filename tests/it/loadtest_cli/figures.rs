@@ -63,3 +63,24 @@ fn resize_keeps_the_misses_of_a_twitter_trace_from_a_pipe() {
     assert_eq!(answer["warm"]["hit_rate_after"], 0.75, "{answer}");
     assert!(answer["cold"]["hits_lost"].as_u64() > Some(50), "{answer}");
 }
+
+#[test]
+fn a_replay_on_small_full_servers_hits_no_more_keys_than_fit() {
+    const KEYS: u64 = 1_500;
+    let directory = TempDir::new().expect("a scratch directory");
+    let file = directory.path().join("uniform.csv").display().to_string();
+    let mut state = 1_u64;
+    let rows = (0..120_000).map(|_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        format!("0,page:{},8016\n", (state >> 33) % KEYS)
+    });
+    fs::write(&file, format!("time_s,key,size\n{}", String::from_iter(rows))).expect("it is written");
+    let line = "resize --from 2 --to 3 --memory 2MiB --dry-run --json --trace";
+    let words = Vec::from_iter(line.split(' ').chain([file.as_str()]));
+    let (code, stdout, stderr) = run_to_end(Program::Loadtest, &words);
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    let answer: Value = serde_json::from_str(&stdout).expect("JSON");
+    let fit = 2.0 * f64::from(2 << 20) / 8016.0 / KEYS as f64;
+    let before = answer["warm"]["hit_rate_before"].as_f64().expect("a hit rate");
+    assert!((fit - 0.06..fit).contains(&before), "{before}, and {fit} fit");
+}

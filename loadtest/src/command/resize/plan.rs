@@ -39,6 +39,11 @@ const TIGHT: f64 = 0.9;
 const WHOLE: f64 = 0.99;
 /// The answer begins with a warning if the hit rate differs this much from that of the recorded servers, beyond chance.
 const DIFFERENCE: f64 = 0.03;
+const CONNECTIONS: u64 = 8;
+const PIPELINE_MAX: u64 = 32;
+/// A read of a key whose store is under way waits for it, and hits. So requests in flight act like more memory, and
+/// full servers get only one for this many items.
+const ITEMS_PER_REQUEST: u64 = 200;
 
 /// The requests and the servers of all runs.
 pub(super) struct Plan<'a> {
@@ -49,6 +54,8 @@ pub(super) struct Plan<'a> {
     pub(super) replicas: u64,
     pub(super) recorded_replicas: Replicas,
     pub(super) memory_bytes: u64,
+    /// The requests in flight on each connection.
+    pipeline: u64,
     /// The server to start instead of cache-node.
     pub(super) program: Option<PathBuf>,
     about: Option<About>,
@@ -102,8 +109,14 @@ impl<'a> Plan<'a> {
                 program::name()
             ));
         }
+        let share_held = (memory_bytes as f64 * args.from.min(args.to) as f64) / items as f64;
+        let pipeline = match share_held < 1.0 {
+            true => (share_held * f64::from(trace.keys.len())) as u64 / (CONNECTIONS * ITEMS_PER_REQUEST),
+            false => PIPELINE_MAX,
+        };
         Ok(Self {
             args,
+            pipeline: pipeline.clamp(1, PIPELINE_MAX),
             // Who asks what replicas would do to the hit rate, would run members.
             layout: match args.from == args.to && replicas > 1 && recorded.replicas == Replicas::One {
                 true => Layout::Members,
@@ -142,11 +155,12 @@ impl<'a> Plan<'a> {
                 {{ name = "steady", kind = "baseline", requests = {steady} }},
                 {{ name = "after", kind = "measure", requests = {after} }},
             ]
-            load = {{ mode = "closed", connections = 8, pipeline = 32, timeout = "5s" }}
+            load = {{ mode = "closed", connections = {CONNECTIONS}, pipeline = {pipeline}, timeout = "5s" }}
             workload.popularity = {{ dist = "trace", file = {trace}, limit = {requests} }}"#,
             fill = self.requests - steady - after,
             trace = toml::Value::from(self.trace.as_str()),
             requests = self.requests,
+            pipeline = self.pipeline,
         );
         way.scenario(
             self.args,
