@@ -9,4 +9,6 @@ module.exports = [
     languageOptions: { globals: { ...globals.browser, ...globals.node } },
     rules: js.configs.recommended.rules,
   },
+  // The dashboard loads this file as a classic script, whose top-level names its other scripts use.
+  { files: ["router/src/admin/page/machines.js"], languageOptions: { sourceType: "script" } },
 ];

@@ -109,9 +109,9 @@ impl<'a> Plan<'a> {
                 program::name()
             ));
         }
-        let share_held = (memory_bytes as f64 * args.from.min(args.to) as f64) / items as f64;
-        let pipeline = match share_held < 1.0 {
-            true => (share_held * f64::from(trace.keys.len())) as u64 / (CONNECTIONS * ITEMS_PER_REQUEST),
+        let room = memory_bytes.saturating_mul(args.from.min(args.to));
+        let pipeline = match room < items {
+            true => room / items.div_ceil(trace.keys.len().into()) / (CONNECTIONS * ITEMS_PER_REQUEST),
             false => PIPELINE_MAX,
         };
         Ok(Self {
