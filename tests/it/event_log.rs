@@ -184,9 +184,7 @@ fn a_flush_is_an_event_only_at_the_servers_that_accept_it() {
                     .ok_or(String::new())
             });
         };
-        let mut first = Client::connect(servers[0].addr());
-        (0..10).for_each(|key| first.set(&format!("kept{key}"), "x"));
-        ["early", "before"].into_iter().for_each(&mut await_round);
+        await_round("before");
         Client::connect(router.addr()).ask("flush_all");
         let messages = || {
             Vec::from_iter(

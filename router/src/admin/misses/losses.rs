@@ -128,6 +128,8 @@ pub(super) struct Report<'r> {
     pub before: (Signs, Option<Tick>),
     /// Whether this router has had a reason to empty the server.
     pub is_distrusted: bool,
+    /// Whether it is a member's server without items. A member sees its own server flushed before that joins.
+    pub is_new: bool,
     /// Whether the server has restarted before the router's start.
     pub is_inherited: bool,
 }
@@ -431,8 +433,7 @@ impl Losses {
             (loss.is_certain, loss.is_inherited) = (is_certain, report.is_inherited);
         }
         match flushed[..] {
-            // Routers flush a new server before it joins, which costs nothing.
-            _ if flushed.iter().all(|report| report.before.0.is_empty) => {}
+            _ if flushed.iter().all(|report| report.is_new) => {}
             _ if flushed.len() >= answered.max(2).min(scene.servers.len()) => {
                 self.reported_flush = Some(scene.now);
                 self.flush_of_all(scene, scene.now);

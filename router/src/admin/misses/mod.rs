@@ -380,6 +380,7 @@ impl<'e> Explainer<'e> {
                     .or(is_inherited.then(|| witness::restarted(figures)))?,
                 uptime_seconds: visit.figures.uptime_seconds(),
                 before: visit.before,
+                is_new: self.shared.settings.member.is_some() && visit.before.0.is_empty,
                 is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.before.1),
             })
         });
