@@ -24,11 +24,17 @@ impl OwnedRequest {
                 }
                 classic => renamed_classic(classic, MetaKey::text(key).map(|_| key)?),
             };
+            let renamed = Self::new(&renamed);
             Some(Self {
                 from: self.from,
                 routing_prefix: self.routing_prefix.clone(),
                 needs_server: self.needs_server,
-                ..Self::new(&renamed)
+                // The router's own `mg` must still see placeholders, which a client's does not.
+                expect: match (self.expect, renamed.expect) {
+                    (ReplyFormat::MetaPeek, ReplyFormat::MetaGet) => ReplyFormat::MetaPeek,
+                    _ => renamed.expect,
+                },
+                ..renamed
             })
         })
         .flatten()
