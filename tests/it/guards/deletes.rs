@@ -69,6 +69,22 @@ fn with_own_keys_flush_all_deletes_only_those_keys() {
 }
 
 #[test]
+fn with_own_keys_flush_all_covers_a_write_that_is_still_on_its_way() {
+    let server = node();
+    let slow = tests::relay::relay(server.addr(), |_, text| {
+        if text.contains("set shop:late") {
+            std::thread::park_timeout(Duration::from_millis(400));
+        }
+        true
+    });
+    let router = Router::before(slow, &["--own-keys", "shop:", "--server-timeout", "10s"]);
+    router.client().exchange(
+        "set shop:late 0 0 1\r\nx\r\nflush_all\r\nget shop:late\r\n",
+        "STORED\r\nOK\r\nEND\r\n",
+    );
+}
+
+#[test]
 #[ignore = "slow"]
 fn too_many_prefixes_are_refused_and_empty_no_server() {
     let server = node();

@@ -128,7 +128,7 @@ impl Core {
         }
     }
 
-    fn every_server(&self, reach: Reach) -> Box<[Handle]> {
+    pub(super) fn every_server(&self, reach: Reach) -> Box<[Handle]> {
         self.connections(reach)
             .map(|(id, upstream)| self.over(id, &upstream.destination, reach))
             .collect()

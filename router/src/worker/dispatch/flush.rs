@@ -15,6 +15,7 @@ use tracing::info;
 
 use super::every_server::Merge;
 use crate::args::FlushPolicy;
+use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, walk,
 };
@@ -106,10 +107,13 @@ impl Core {
 
     fn flush_own_keys(&mut self, id: ClientId, request: OwnedRequest, due: Option<u64>, to: ReplyTo) {
         let refusal = |why| fixed::route(Reply::server_error(why));
+        let reach = self.reach(id);
+        let servers = self.every_server(reach);
         let route: Handle = match (due, self.common.background.get()) {
             (Some(_), _) => refusal("a router with --own-keys takes no flush_all with a delay"),
             (None, Some(runtime)) if self.shared.why_unready().is_none() => Rc::new(OwnKeysFlush {
                 shared: Arc::clone(&self.shared),
+                servers,
                 runtime: runtime.clone(),
             }),
             (None, _) => refusal("the router is not ready: try again"),
@@ -122,6 +126,7 @@ impl Core {
 
 struct OwnKeysFlush {
     shared: Arc<Shared>,
+    servers: Box<[Handle]>,
     /// The ledger's futures need a runtime with timers, which a worker lacks.
     runtime: Runtime,
 }
@@ -157,6 +162,8 @@ impl Route for OwnKeysFlush {
 
     fn task(self: Rc<Self>, _tried: Tried, _request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
+            // The deletes take other connections, so the client's earlier writes must have arrived first.
+            join_all(cx.ask_all(&self.servers, &Rc::new(OwnedRequest::stats(b"")))).await;
             let deleting = self.runtime.spawn(delete_own_keys(Arc::clone(&self.shared)));
             // Another thread cannot wake a route's task.
             while !deleting.is_finished() {
