@@ -29,9 +29,11 @@ impl OwnedRequest {
                 from: self.from,
                 routing_prefix: self.routing_prefix.clone(),
                 needs_server: self.needs_server,
-                // The router's own `mg` must still see placeholders, which a client's does not.
+                // The router's own read of an item's metadata must still see placeholders, unlike a client's.
                 expect: match (self.expect, renamed.expect) {
-                    (ReplyFormat::MetaPeek, ReplyFormat::MetaGet) => ReplyFormat::MetaPeek,
+                    (ReplyFormat::MetaPeek, ReplyFormat::MetaGet) if !self.has_flag(b'v') => {
+                        ReplyFormat::MetaPeek
+                    }
                     _ => renamed.expect,
                 },
                 ..renamed
