@@ -54,6 +54,14 @@ pub enum Rule {
     JoiningServersGetWrites,
     ScatteredPoolsAreFenced,
     GetsWaitWhileMostAreLate,
+    RequestsAwaitReadLease,
+    ReadLeaseNeedsHalf,
+    WritesHoldFirst,
+    HoldsAreValidated,
+    LoneMissesAreDistrusted,
+    CutOffSetsAreForgotten,
+    LeaderIsRemote,
+    AnnouncementsNeedHalf,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

@@ -119,6 +119,7 @@ impl Doubt {
                 writes: LateWrites {
                     connection,
                     keys: keys.clone(),
+                    is_hold: false,
                 },
                 sent_to: None,
                 place: Some((id, 1)),

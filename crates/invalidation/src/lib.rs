@@ -29,6 +29,7 @@ mod ledger;
 
 mod client_writes;
 mod failover_mark;
+mod holds;
 mod tasks;
 
 mod regions;
@@ -61,13 +62,18 @@ pub use tasks::sweep::{Pace, SweepOrder, Swept};
 pub mod internal {
     pub use crate::client_writes::{Doubt, Overwrite, has_pending_delete, has_room_for, unannounced_keys};
     pub use crate::failover_mark::FailoverMark;
+    pub use crate::holds::{
+        KeyHold, has_lacked_lease, has_stayed_readable, has_write_lacked_lease, is_held, note_lacking,
+    };
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::leases::{is_key_lease, lease_of};
     pub use crate::ledger::identity::{disown, former_ids, open_at, set_bulletin, succeed};
     pub use crate::notices::bulletin::Bulletin;
-    pub use crate::pending::gate::{RENEWAL_LATE_MAX, awaits_renewal, is_catching_up, may_need_refill};
+    pub use crate::pending::gate::{
+        RENEWAL_LATE_MAX, awaits_renewal, has_had_deletes_within, is_catching_up, may_need_refill,
+    };
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
-    pub use crate::tasks::connections::withdraw_oldest;
+    pub use crate::tasks::connections::{step_timed_out, withdraw_oldest};
     pub use crate::tasks::on_servers::read_bulletin;
 
     pub use crate::pending::majority::Majority;
@@ -79,13 +85,36 @@ pub mod internal {
         (state.standing.as_ref()).is_some_and(|it| it.lacks_a_router) && others.any(|it| it.notice.whole)
     }
 
-    pub fn set_majority(ledger: &crate::Ledger, majority: Majority, reads_until: Option<std::time::Instant>) {
+    pub fn set_majority(ledger: &crate::Ledger, majority: Majority) {
+        let now = servers::clock::now();
         let mut state = ledger.state.lock();
+        state.notice_gap(now);
         if let Some(standing) = &mut state.standing {
-            (standing.reached.majority, standing.reached.reads_until) = (majority, reads_until);
-            state.check_lease(servers::clock::now());
+            standing.reached.majority = majority;
+            standing.reached.renew(now);
+            state.check_lease(now);
         }
     }
+
+    /// Since when half of the servers have answered a poll.
+    pub fn half_answered_since(ledger: &crate::Ledger) -> Option<std::time::Instant> {
+        ledger.state.lock().standing.as_ref()?.reached.half_answered_since
+    }
+
+    /// How long ago the read lease has ended. `None` if it lasts, or if this process has never had one.
+    pub fn lease_lapsed_for(ledger: &crate::Ledger) -> Option<std::time::Duration> {
+        let end = ledger.state.lock().standing.as_ref()?.lease_end()?;
+        servers::clock::now().checked_duration_since(end)
+    }
+
+    /// When the last gap in a member's read lease has ended, in the microseconds of the clock. 0 if there was none.
+    pub fn last_gap_end(ledger: &crate::Ledger) -> u64 {
+        let state = ledger.state.lock();
+        state.standing.as_ref().map_or(0, |standing| standing.gap_end_us)
+    }
+
+    /// How long after the start of a poll a router may read.
+    pub const READ_LEASE: std::time::Duration = crate::notices::polls::LEASE;
 
     /// Whether the last poll for the other routers' pending deletes has had an answer, by the address of the server. It
     /// is known only while a majority is needed.

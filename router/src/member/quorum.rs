@@ -1,4 +1,5 @@
-//! Finds out whether at least half of the servers answer a member, and closes its gate otherwise.
+//! Finds out whether at least half of the servers answer a member, which its read lease needs. In a minority, it closes
+//! its gate.
 //!
 //! The polls for pending deletes usually show that, at no further cost. If they do not, the member opens a connection to
 //! each server. The kernel accepts that for a slow or paused server too, and it needs no credentials.
@@ -12,7 +13,7 @@ use cluster::transition::{ResizeRecord, addresses};
 use control::internal::membership::{Quorum, Reach, has_half};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use invalidation::internal::{Majority, polled_servers, set_majority};
+use invalidation::internal::{Majority, READ_LEASE, half_answered_since, polled_servers, set_majority};
 use servers::clock;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -23,10 +24,8 @@ use crate::role::Force;
 const TICK: Duration = Duration::from_millis(250);
 /// The same while requests wait for the first result.
 const START_TICK: Duration = Duration::from_millis(20);
-/// For how long a successful probe vouches for servers that do not answer their polls.
-const VOUCHES_FOR: Duration = Duration::from_secs(1);
-/// For how long a member may read after half of the servers have answered.
-const READS_FOR: Duration = Duration::from_secs(3);
+/// Older polls leave too little of the read lease, so the member then probes the servers.
+const POLLS_COUNT_FOR: Duration = Duration::from_millis(400);
 
 impl Membership {
     /// The servers that accept a connection. It stops waiting once those are half.
@@ -47,18 +46,13 @@ impl Membership {
 
     pub(super) async fn watch_quorum(&self) -> Infallible {
         let (shared, mut quorum) = (&self.shared, Quorum::default());
-        let mut reads_until = None;
         let mut progress = shared.change.progress.subscribe();
         loop {
             let Some(ring) = self.ring().filter(|_| shared.settings.needs_half) else {
                 let _ = timeout(TICK * 4, progress.changed()).await;
                 continue;
             };
-            let began = clock::now();
             let majority = self.check_quorum(&ring, &mut quorum).await;
-            if quorum.is_confirmed() {
-                reads_until = (majority != Majority::NotNeeded).then_some(began + READS_FOR);
-            }
             let reach = quorum.reach();
             set_majority(
                 &shared.invalidations,
@@ -67,7 +61,6 @@ impl Membership {
                 } else {
                     majority
                 },
-                reads_until,
             );
             if *shared.reach.borrow() != reach && shared.reach.send_replace(reach) == Reach::Minority {
                 info!(event = "minority_ended", "this member serves again");
@@ -90,8 +83,8 @@ impl Membership {
         // In a large pool, only a few servers are polled.
         let is_quiet = answering.len() == polled.len() && !polled.is_empty() && !self.lacks_a_router();
         let is_excused = self.alone_with.lock().is_some();
-        // The last polls may be from before a pause.
-        let are_recent = self.pauses.awake_since() + READS_FOR <= began;
+        let answered_since = half_answered_since(&self.shared.invalidations);
+        let are_recent = answered_since.is_some_and(|since| began < since + POLLS_COUNT_FOR);
         if quorum.reach() == Reach::Enough
             && !is_excused
             && are_recent
@@ -117,7 +110,7 @@ impl Membership {
         if quorum.reach() != Reach::Minority || self.has_caught_up(&answered).await {
             quorum.on_enough();
         }
-        Majority::Needed(Some(began + VOUCHES_FOR))
+        Majority::Needed(Some(began + READ_LEASE))
     }
 
     fn lacks_a_router(&self) -> bool {

@@ -65,6 +65,15 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 /// The largest value accepted from a server, which is memcached's maximum `-I`.
 pub(super) const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 
+/// Reports the keys of writes that may still reach the server.
+pub(super) fn note_timed_out(named: &mut NamedConnection, keys: Vec<Arc<[u8]>>, route_deletes: bool) {
+    if route_deletes {
+        invalidation::internal::step_timed_out(named, keys);
+    } else {
+        named.timed_out(keys);
+    }
+}
+
 /// Failed requests that the worker has yet to report to their senders.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
@@ -197,6 +206,8 @@ pub(crate) struct ServerConnection {
     /// The number of the worker's server connections that have closed so far.
     pub ended: Rc<ClosedConnections>,
     pub open_line: Option<OpenLine>,
+    /// Whether a failed write of a key leaves no pending delete by itself, because its route decides that.
+    pub route_deletes: bool,
 }
 
 /// An unfinished retrieval line at the end of the send buffer, to which more keys can be added.
@@ -274,6 +285,7 @@ impl ServerConnection {
             named: None,
             ended: Rc::default(),
             open_line: None,
+            route_deletes: false,
         }
     }
 
@@ -675,7 +687,7 @@ impl ServerConnection {
         let Some(mut named) = self.named.take() else {
             return socket.abort();
         };
-        named.timed_out(late);
+        note_timed_out(&mut named, late, self.route_deletes);
         // Only its reply can show that an `add` has changed nothing.
         let has_add = flight.tags().any(|asked| asked.op == Op::Add);
         let needs_replies = !named.can_be_fenced() || has_add;

@@ -14,7 +14,7 @@ use servers::health::tko::{Change, Outcome};
 use tracing::debug;
 
 use super::PendingRequest;
-use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection};
+use super::connection::{ConnectionState, REPLY_LEN_BYTES, ServerConnection, note_timed_out};
 use crate::timeouts::{SENDING_TIMEOUTS, STALL_TIMEOUTS};
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, ReplyTo};
@@ -153,6 +153,15 @@ impl ServerConnection {
         }
     }
 
+    /// Resets an open connection whose server is silent, so that the kernel drops what it has not delivered.
+    pub(crate) fn reset_if_silent(&mut self, now: Micros) {
+        let is_open = matches!(self.link, ConnectionState::Open(_));
+        if is_open && !self.flight.is_empty() && self.excused_until <= now && self.is_silent(now) {
+            self.reset(ConnectionState::Idle);
+            self.abandon(UpstreamError::Closed, now);
+        }
+    }
+
     /// Whether the server has owed a reply for a whole timeout, and has sent nothing meanwhile.
     fn is_silent(&self, now: Micros) -> bool {
         self.silent_since().after(self.destination.server_timeout) <= now
@@ -222,7 +231,7 @@ impl ServerConnection {
             self.failures.push(entry.tag, note, error);
         }
         if let (Some(named), ConnectionState::Open(_)) = (&mut self.named, &self.link) {
-            named.timed_out(late);
+            note_timed_out(named, late, self.route_deletes);
         }
         let taken_back = self.flight.take_back(first_unsent);
         if let (Some(unsent), 1..) = (unsent, taken_back) {

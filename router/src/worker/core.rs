@@ -80,6 +80,8 @@ pub(crate) struct Core {
     /// When the worker must next verify that the router has recently checked for pending deletes announced by
     /// other routers.
     pub(super) lease_until: Micros,
+    /// The end of the last [gap in that lease](super::outages) that the worker has handled.
+    pub(super) gap_end_us: u64,
     trees: RetiredRoutes,
     pub config: Arc<Config>,
     pub settings: Arc<Settings>,
@@ -142,6 +144,7 @@ impl Core {
         );
         worker.mailbox = Arc::new(Mailbox::new(Waker::from(Arc::clone(&inbox_waker))));
         worker.reloads = Arc::clone(&common.reloads);
+        worker.needs_half = shared.settings.needs_half;
         let counters = Arc::clone(&worker.counters);
         let ack_queue = AckQueue::new(Waker::from(Arc::clone(&inbox_waker)));
         let tally = Tally {
@@ -170,6 +173,7 @@ impl Core {
             drained_iterations: 0,
             began_micros: servers::clock::micros(),
             lease_until: Micros(0),
+            gap_end_us: 0,
             trees: RetiredRoutes::default(),
             has_old_requests: false,
             superseded: Vec::new(),
@@ -223,6 +227,9 @@ impl Core {
         }
         if self.lease_until <= now {
             self.lease_until = now.after(self.shared.invalidations.check_lease());
+            if self.calls.worker.needs_half {
+                self.follow_read_lease();
+            }
         }
     }
 
@@ -241,6 +248,7 @@ impl Core {
     pub(super) fn finish_reload(&mut self) {
         if self.has_old_requests && self.retired_routes_are_idle() {
             self.has_old_requests = false;
+            self.leave_deletes_to_routes(false);
             std::mem::take(&mut self.superseded)
                 .into_iter()
                 .for_each(|id| self.retire(id));
@@ -322,6 +330,7 @@ impl Core {
         self.trees.replaced(named.values());
         self.clean_up.configure(&config);
         self.config = config;
+        self.leave_deletes_to_routes(true);
         // A write to several replicas takes several steps, and may still need a server that has just left.
         let gone = self.servers.iter().filter(|(id, _)| !kept.contains(&id.index()));
         self.superseded = gone.map(|(id, _)| id).collect();
@@ -483,6 +492,7 @@ impl Core {
             }
         }
         self.share(&dead);
+        self.reset_silent_connections();
     }
 
     /// Marks all connections to the `dead` servers as down, after one connection found them unresponsive.

@@ -19,6 +19,7 @@ mod dispatch;
 mod downloads;
 pub(crate) mod listener;
 mod locks;
+mod outages;
 mod panics;
 mod pauses;
 mod request_sink;

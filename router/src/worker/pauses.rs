@@ -6,21 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use invalidation::ServerBacklog;
 use invalidation::internal::lease_end;
 use servers::clock::Micros;
 
 use super::core::{Core, GAP_MIN_MICROS};
 use crate::net::timer::PAUSE_MIN;
 use crate::route::engine::Handle;
-use crate::route::state::recovery::Recovery;
+use crate::route::state::recovery::{Recovery, WAIT_AFTER_PAUSE};
 use crate::wire::fate::{Event, Fate};
 use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::request::Op;
 
 /// How long requests wait for leases at most.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
-/// The same for a member. Without its coordinator, it must be visible on the servers for two leases before it reads.
-const MEMBERS_RECOVERY_MAX: Duration = Duration::from_secs(3);
 /// A worker that never gets to the end of its input counts as caught up this long after a pause.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// The runtime reports at most 1,024 sockets at a time, so an iteration with this many may have left some out.
@@ -109,18 +108,25 @@ impl Core {
         {
             return false;
         }
+        let longest = if self.settings.member.is_some() {
+            WAIT_AFTER_PAUSE
+        } else {
+            RECOVERY_MAX
+        };
+        self.begin_recovery(servers, self.now.after(longest));
+        true
+    }
+
+    /// Lets new requests wait for the read lease, and for the leases of these `servers`.
+    pub(super) fn begin_recovery(&mut self, servers: Vec<Arc<ServerBacklog>>, deadline: Micros) {
+        self.calls.worker.departed.take();
         self.recovery = Some(Rc::new(Recovery {
             routes: Rc::clone(&self.closed) as Handle,
             gate: Arc::clone(&self.shared.gate),
             ledger: Arc::clone(&self.shared.invalidations),
             servers,
-            deadline: self.now.after(if self.settings.member.is_some() {
-                MEMBERS_RECOVERY_MAX
-            } else {
-                RECOVERY_MAX
-            }),
+            deadline,
         }));
         self.follow_gate();
-        true
     }
 }

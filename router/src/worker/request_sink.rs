@@ -399,6 +399,7 @@ impl Core {
         let server = self
             .servers
             .get(server)
+            .filter(|upstream| !upstream.route_deletes || key.is_empty())
             .map(|upstream| Arc::clone(&upstream.destination));
         if let Some(server) = server.filter(|_| error != UpstreamError::Circle)
             && Fate::at(&server, (op, key), error).deletes()
@@ -416,9 +417,13 @@ impl Core {
             self.calls.worker.stall_seen_at.set(Some(self.now));
         }
         let fate = Fate::after(op, error, Errors::Shown);
+        let route_deletes = self
+            .servers
+            .get(server)
+            .is_some_and(|upstream| upstream.route_deletes);
         let entries = match to {
             _ if fate == Fate::Forgotten => return,
-            ReplyTo::Call(_) | ReplyTo::Task { .. } => Entries::All,
+            ReplyTo::Call(_) | ReplyTo::Task { .. } if !route_deletes => Entries::All,
             _ if fate.is_in_doubt() => Entries::LateWrites,
             _ => return,
         };

@@ -240,7 +240,18 @@ impl Core {
         );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
         let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
-        if is_open
+        if self.forgets_set(to, request) {
+            let earlier = self
+                .own_writes
+                .get_mut(to)
+                .and_then(|own| own.follows_delete.take());
+            if let Some(delete) = earlier {
+                if !self.common.writes.refused.add((*delete).clone()) {
+                    self.clean_up.save(&delete);
+                }
+                self.begin_clean_up();
+            }
+        } else if is_open
             && is_final
             && is_checked
             && is_clients
@@ -249,6 +260,12 @@ impl Core {
         {
             self.clean_up_later(to, request);
         }
+    }
+
+    /// Whether the write that replies to `to` is a `set` whose failure must leave its key as it is.
+    pub(super) fn forgets_set(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
+        let own = self.own_writes.get_mut(to);
+        request.op == Op::Set && own.is_some_and(|own| self.clean_up.forgets_sets_of(own.began_us))
     }
 
     fn refused(&self, request: &RequestRef<'_>) -> Refused {

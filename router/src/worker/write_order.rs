@@ -68,12 +68,14 @@ impl Core {
             recipient,
             OwnWrite {
                 ticket,
+                began_us: self.now_us(),
                 awaited_by,
                 is_held,
                 is_conditional_delete: request.op == Op::Delete
                     && request.has_condition()
                     && self.config.is_only_sharded(),
                 replaces: None,
+                follows_delete: None,
             },
         );
         match is_held {
@@ -109,7 +111,12 @@ impl Core {
         let (table, name) = (&self.common.writes.refused, self.clean_up.name_of(request));
         match request.op {
             // These replace the stale value, leave a pending delete, or are refused in their turn.
-            Op::Set => table.forget(&name),
+            Op::Set => {
+                if let Some(own) = self.own_writes.get_mut(to) {
+                    own.follows_delete = table.get(&name).filter(|refused| !refused.is_set()).map(Box::new);
+                }
+                table.forget(&name);
+            }
             Op::Delete if !request.has_condition() && !request.owned().keeps_item() => table.forget(&name),
             Op::Add | Op::Replace | Op::Cas if let Some(own) = self.own_writes.get_mut(to) => {
                 own.replaces = table.get(&name).map(Box::new);
@@ -224,7 +231,9 @@ impl Core {
     #[cold]
     fn fail_stuck(&mut self, ticket: Ticket, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
         let way = self.clean_up.way_of(request);
-        if (way.servers().first()).is_some_and(|server| self.spares_item(whom.0, server)) {
+        if self.forgets_set(whom.0, request)
+            || (way.servers().first()).is_some_and(|server| self.spares_item(whom.0, server))
+        {
             return self.refuse(request, whom);
         }
         if Fate::of(request.op, Event::StuckBehindStore).is_in_doubt() {
@@ -250,8 +259,12 @@ impl Core {
     pub(super) fn leave_writes(&self, id: ClientId) {
         if (self.sessions.clients.get(id)).is_some_and(|client| !client.queue.is_empty()) {
             let own = self.own_writes.by_recipient.values();
-            own.filter(|own| own.awaited_by == Some(id))
-                .for_each(|own| self.common.writes.open.leave(own.ticket));
+            for own in own.filter(|own| own.awaited_by == Some(id)) {
+                self.common.writes.open.leave(own.ticket);
+                if self.calls.worker.needs_half && self.recovery.is_some() {
+                    self.calls.worker.departed.borrow_mut().insert(id.bits());
+                }
+            }
         }
     }
 

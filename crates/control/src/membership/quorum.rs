@@ -49,11 +49,6 @@ impl Quorum {
         self.reach
     }
 
-    /// Whether enough servers have answered the last check.
-    pub fn is_confirmed(&self) -> bool {
-        self.reach == Reach::Enough && self.lacking_since.is_none()
-    }
-
     /// Enough servers answer. A member in a minority must first have learned what it has missed.
     pub const fn on_enough(&mut self) {
         (self.reach, self.lacking_since) = (Reach::Enough, None);

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use crate::keys::backlog::EVERYTHING;
 use crate::notices::outgoing::{KEYS_MAX, Terms};
+use crate::notices::polls::Verdict;
 use crate::notices::statement::{Line, Lines, Report, Statement};
 use crate::pending::account::KeySet;
 use crate::pending::majority::Majority;
@@ -236,6 +237,24 @@ impl Exchange {
         }
     }
 
+    /// Records that all routers with a session at the coordinator have seen `version`.
+    pub(crate) fn acknowledged(&self, state: &mut LedgerState, version: u64) {
+        if let Some(standing) = &mut state.standing {
+            standing.reached.acknowledged = version;
+            let known = standing.reached.known_at_coordinator();
+            self.known(state, known);
+        }
+    }
+
+    /// Records what the servers that answer show of this router's announcement.
+    pub(crate) fn polled(&self, state: &mut LedgerState, verdict: &Verdict) {
+        if let Some(standing) = &mut state.standing {
+            standing.reached.stored = verdict.stored.min(self.own.version);
+            let known = verdict.known.max(standing.reached.known_at_coordinator());
+            self.known(state, known);
+        }
+    }
+
     /// Applies the other routers' announcements of pending deletes, as read from the coordinator or from a
     /// cache server.
     pub(crate) fn hear<'a>(
@@ -325,7 +344,7 @@ impl Exchange {
             for (_, patterns) in notice.matching.iter().filter(is_new) {
                 state.recent_patterns.note(patterns, now);
             }
-            if foreign.update(notice.clone()) {
+            if state.accounts[number].hear(process, notice, clock::micros()) {
                 state.flushes.fetch_add(1, Ordering::AcqRel);
             }
             state.refresh(number);
@@ -539,7 +558,14 @@ impl Exchange {
                 state.carry_over(number, EVERYTHING);
             }
             for (_, writes, since) in foreign.late() {
-                if state.accounts[number]
+                if writes.is_hold {
+                    // A write that went on has saved its pending delete first.
+                    if !has_all_keys {
+                        for key in &writes.keys {
+                            state.carry_over(number, &key.0);
+                        }
+                    }
+                } else if state.accounts[number]
                     .doubts
                     .values()
                     .all(|doubt| doubt.writes != *writes)

@@ -117,6 +117,7 @@ impl Router {
         let writes = LateWrites {
             connection: can_be_fenced.then_some(name),
             keys,
+            is_hold: false,
         };
         self.state
             .add_doubt(0, Unanswered::inherited(writes, 1, self.now, 1));

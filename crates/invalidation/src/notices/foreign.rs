@@ -106,6 +106,15 @@ impl Foreign {
         self.has_keys() && self.notice.keys.contains(key)
     }
 
+    pub(crate) fn has_holds(&self) -> bool {
+        self.late().any(|(_, writes, _)| writes.is_hold)
+    }
+
+    pub(crate) fn holds(&self, key: &[u8]) -> bool {
+        self.late()
+            .any(|(_, writes, _)| writes.is_hold && writes.have(key))
+    }
+
     /// Whether the announcement blocks `key`, apart from its patterns.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
         self.closes() || self.deletes(key) || self.late().any(|(_, writes, _)| writes.have(key))

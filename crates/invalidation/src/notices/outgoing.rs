@@ -89,6 +89,10 @@ impl Outgoing {
         self.covers_since.is_some()
     }
 
+    pub(crate) const fn covers_since(&self) -> Option<u64> {
+        self.covers_since
+    }
+
     /// Whether version `known` of the announcement stops other routers from reading the key of the pending
     /// delete `sequence`.
     pub(crate) fn is_known(&self, sequence: u64, known: u64) -> bool {

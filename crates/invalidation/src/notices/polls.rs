@@ -42,6 +42,8 @@ pub(crate) struct Post {
     /// with their write times.
     young: VecDeque<(u64, Instant)>,
     stood: u64,
+    /// When the last poll began that has had an answer.
+    pub answered: Option<Instant>,
 }
 
 impl Post {
@@ -107,6 +109,8 @@ pub(crate) struct Verdict {
     /// The newest version of this router's announcement that has been stored for one read lease on every server
     /// that answers.
     pub known: u64,
+    /// The newest version that every server that answers has stored, for however long.
+    pub stored: u64,
     /// Whether every router that reaches these servers has had time to see this router's entry. Also true if
     /// all servers that answer refuse to store it.
     pub is_seen: bool,
@@ -120,6 +124,7 @@ pub(crate) fn judge<'a>(
 ) -> Verdict {
     let mut verdict = Verdict {
         lease_until: Some(now + LEASE),
+        stored: u64::MAX,
         ..Verdict::default()
     };
     let (mut known, mut is_any_refusing) = (None::<u64>, false);
@@ -131,6 +136,8 @@ pub(crate) fn judge<'a>(
             Some(Outcome::Refused) => is_any_refusing = true,
             None | Some(Outcome::Answered { .. }) => {
                 known = Some(known.map_or(post.stood, |known| known.min(post.stood)));
+                let stored = post.young.back().map_or(post.stood, |(version, _)| *version);
+                verdict.stored = verdict.stored.min(stored);
                 verdict.is_seen |= post
                     .line
                     .is_some_and(|(since, written)| since + 2 * LEASE <= now && now < written + BEAT_GAP_MAX);

@@ -83,6 +83,9 @@ pub(crate) struct LateWrites {
     pub connection: Option<ConnectionName>,
     /// The keys of the timed-out writes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
+    /// Whether the keys are only [held](crate::holds). Releases up to 0.5.0 take them for timed-out writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hold: bool,
 }
 
 impl LateWrites {

@@ -13,11 +13,13 @@ use crate::notices::foreign::{Foreign, HELP_AFTER};
 use crate::notices::outgoing::{KEYS_MAX, Outgoing, Terms};
 use crate::notices::statement::{ConnectionName, Notice, Report, Text};
 use crate::pending::accepted::Acceptance;
+use crate::pending::blocked_keys::BlockedKeys;
 use crate::pending::cleared::{Cleared, PatternDelete};
 use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::held_keys::HeldKeys;
 use crate::pending::outage::Outage;
 use crate::pending::refusals::Refusals;
 use crate::pending::unanswered::{FENCE_AFTER, Unanswered};
@@ -122,6 +124,8 @@ pub(crate) struct Account {
     pub key_sets: BTreeMap<u64, KeySetEntry>,
     pub cleared: Cleared,
     pub holds: BTreeMap<u64, Arc<dyn Rings>>,
+    pub held_keys: HeldKeys,
+    pub blocked_keys: BlockedKeys,
     /// The pending deletes that other routers have announced for this server, by router process.
     pub foreign: BTreeMap<String, Foreign>,
     /// Whether a router of an older release has pending deletes for this server.
@@ -177,6 +181,8 @@ impl Account {
             key_sets: BTreeMap::new(),
             cleared: Cleared::default(),
             holds: BTreeMap::new(),
+            held_keys: HeldKeys::default(),
+            blocked_keys: BlockedKeys::default(),
             foreign: BTreeMap::new(),
             is_marked: false,
             lacks_mark: false,
@@ -354,6 +360,34 @@ impl Account {
         !self.is_clean() || self.doubts.values().any(|doubt| doubt.place.is_some())
     }
 
+    /// Stores another router's newer notice, and notes the keys that it begins to block. Returns whether it adds a flush
+    /// or a delete by pattern.
+    pub(crate) fn hear(&mut self, process: &str, notice: &Notice, now_us: u64) -> bool {
+        let foreign = self.foreign.entry(process.to_owned()).or_default();
+        let was_closed = foreign.closes();
+        let mut free = Vec::new();
+        if self.gaps.is_some() {
+            let late = notice.late.values().flat_map(|writes| &writes.keys);
+            free.extend(
+                notice
+                    .keys
+                    .iter()
+                    .chain(late)
+                    .filter(|key| !foreign.forbids(&key.0)),
+            );
+        }
+        let covers_more = foreign.update(notice.clone());
+        if covers_more || foreign.closes() && !was_closed {
+            self.blocked_keys.note_all(now_us);
+        }
+        for key in free {
+            if foreign.forbids(&key.0) {
+                self.blocked_keys.note(&key.0, now_us);
+            }
+        }
+        covers_more
+    }
+
     /// The room that the pending patterns take in a notice.
     pub(crate) fn pattern_bytes(&self) -> usize {
         self.key_sets.values().map(|entry| entry.keys.bytes()).sum()
@@ -399,7 +433,7 @@ impl Account {
 
     /// Builds this router's announcement of its pending deletes for the server. `None` if there are none.
     pub(crate) fn notice(&mut self, terms: Terms) -> Option<Notice> {
-        if self.backlog.is_empty() && self.doubts.is_empty() && self.key_sets.is_empty() {
+        if !self.has_entries() && self.held_keys.is_empty() {
             self.outgoing = Outgoing::default();
             return None;
         }
@@ -439,6 +473,12 @@ impl Account {
                 notice.late.insert(*id, doubt.writes.clone());
             }
         }
+        match self.outgoing.covers_since() {
+            Some(since) => self.held_keys.cover(since),
+            None => notice
+                .late
+                .extend(self.held_keys.list(terms.version, terms.room_bytes / 2)),
+        }
         for (id, entry) in &mut self.key_sets {
             if let KeySet::Matching(patterns) = &entry.keys {
                 entry.announced_in.get_or_insert(terms.version);
@@ -453,7 +493,9 @@ impl Account {
     /// Whether some pending delete is first announced to the other routers in `version` of this router's
     /// announcement.
     pub(crate) fn awaits(&self, version: u64) -> bool {
-        self.outgoing.awaits(version) || self.announced_in(u64::MAX).any(|told| told == Some(version))
+        self.outgoing.awaits(version)
+            || self.held_keys.awaits(version)
+            || self.announced_in(u64::MAX).any(|told| told == Some(version))
     }
 
     /// The connections with timed-out writes that the server must be told to cut off (fence), each with the

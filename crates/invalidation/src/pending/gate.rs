@@ -124,7 +124,8 @@ impl ServerBacklog {
 }
 
 /// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that
-/// repeats a delete can still remove a copy.
+/// repeats a delete can still remove a copy. Another router's holds count too, and so does a gap in a member's read lease,
+/// because deletes may have come and gone unseen.
 pub fn is_catching_up(server: &ServerBacklog) -> bool {
     clock::micros() < server.catches_up_until.load(Ordering::Acquire)
 }
@@ -133,6 +134,13 @@ pub fn is_catching_up(server: &ServerBacklog) -> bool {
 pub fn may_need_refill(server: &ServerBacklog) -> bool {
     let until = server.catches_up_until.load(Ordering::Acquire);
     until > 0 && clock::micros().saturating_sub(until) < REFILLS_US
+}
+
+/// Whether the server has had pending deletes at any moment of the last `span`.
+pub fn has_had_deletes_within(server: &ServerBacklog, span: Duration) -> bool {
+    let until = server.catches_up_until.load(Ordering::Acquire);
+    let ago = Duration::from_micros((clock::micros() + CATCHES_UP_US).saturating_sub(until));
+    until > 0 && ago <= span
 }
 
 /// How long after the end of a read lease its renewal is still expected.

@@ -102,6 +102,11 @@ impl Journal {
     pub(crate) const fn is_empty(&self) -> bool {
         self.changes.is_empty() && !self.has_doubts
     }
+
+    /// The batch after which all changes so far are on the disk.
+    fn next_written(&self) -> u64 {
+        self.taken + u64::from(!self.is_empty())
+    }
 }
 
 /// The ledger entries of one server that a request waits for: pending deletes up to `sequence`, and other
@@ -120,6 +125,8 @@ struct Waiter {
     batch: u64,
     until: Instant,
     on_disk_error: OnDiskError,
+    /// Whether the other routers read none of its keys already, because of a hold.
+    is_announced: bool,
 }
 
 /// What a waiting request does if its entries cannot be saved.
@@ -145,6 +152,10 @@ pub(crate) struct Standing {
     pub polled_until: Option<Instant>,
     /// Whether the read lease has expired. Every read must then check the ledger under its lock.
     pub is_blind: bool,
+    /// When the last gap in a member's read lease has ended, in [`clock::micros`].
+    pub gap_end_us: u64,
+    /// Whether a member has lost the read lease that it has had.
+    pub is_in_gap: bool,
     /// Whether neither a server nor the coordinator has answered for 3 s. This router's list of servers may then
     /// be outdated.
     pub is_cut_off: bool,
@@ -157,8 +168,7 @@ pub(crate) struct Standing {
 impl Standing {
     /// When reads must stop.
     pub(crate) fn lease_end(&self) -> Option<Instant> {
-        let until = self.reads_until?;
-        Some(self.reached.reads_until.map_or(until, |limit| limit.min(until)))
+        self.reached.limit(self.reads_until?)
     }
 }
 
@@ -436,15 +446,42 @@ impl LedgerState {
         if let Some(standing) = &mut self.standing
             && std::mem::replace(&mut standing.is_blind, is_blind) != is_blind
         {
+            if standing.is_in_gap {
+                standing.gap_end_us = clock::micros();
+            }
+            standing.is_in_gap = is_blind && standing.reached.is_needed() && standing.lease_end().is_some();
             (0..self.accounts.len()).for_each(|number| self.refresh(number));
             self.wakers.flags.notify_waiters();
         }
+    }
+
+    /// Notes that a member's read lease has ended. Call it before each renewal, which would hide the gap.
+    pub(crate) fn notice_gap(&mut self, now: Instant) {
+        if self.lacks_majority(now) {
+            self.check_lease(now);
+        }
+    }
+
+    /// Whether this is a member without a read lease.
+    pub(crate) fn lacks_majority(&self, now: Instant) -> bool {
+        let is_member = self
+            .standing
+            .as_ref()
+            .is_some_and(|standing| standing.reached.is_needed());
+        is_member && self.is_blind(now)
+    }
+
+    /// Whether this member has lacked its read lease at any moment since this time in [`clock::micros`].
+    pub(crate) fn has_lacked_lease(&self, since_us: u64) -> bool {
+        let gap_end_us = self.standing.as_ref().map_or(0, |standing| standing.gap_end_us);
+        gap_end_us > since_us || self.lacks_majority(clock::now())
     }
 
     /// Updates the lock-free flag that says whether a server has unreadable keys, and wakes the tasks that work
     /// for this server.
     pub(crate) fn refresh(&mut self, number: usize) {
         let is_blind = self.standing.as_ref().is_some_and(|standing| standing.is_blind);
+        let is_in_gap = self.standing.as_ref().is_some_and(|standing| standing.is_in_gap);
         // An account with a twin takes the lock for each read only while the twin has something to forget.
         let twin = self.accounts[number].twin;
         let is_blind = is_blind || twin.is_some_and(|twin| self.accounts[twin].forbids_any());
@@ -469,10 +506,10 @@ impl LedgerState {
         let is_announced = account
             .foreign
             .values()
-            .any(|foreign| foreign.has_keys() || foreign.closes());
+            .any(|foreign| foreign.has_keys() || foreign.closes() || foreign.has_holds());
         account
             .gate
-            .set_has_deletes(!account.backlog.is_empty() || is_announced);
+            .set_has_deletes(!account.backlog.is_empty() || is_announced || is_in_gap);
         account.gate.work.notify_one();
         account.gate.changed.notify_waiters();
         self.wakers.supervisor.notify_one();
@@ -584,9 +621,21 @@ impl LedgerState {
 
     /// Adds a pending delete that replaces an earlier entry, such as a timed-out write. Other routers may
     /// already block its key, so the next announcement must keep blocking it.
-    pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) {
+    pub(crate) fn carry_over(&mut self, account: usize, key: &[u8]) -> u64 {
         let sequence = self.add(account, key);
         self.accounts[account].outgoing.promise(sequence);
+        sequence
+    }
+
+    /// Puts `key` in doubt if a step of its write has timed out at this server, and may still arrive.
+    pub(crate) fn doubt_key(&mut self, account: usize, key: &Text) {
+        let mut has_changed = false;
+        for doubt in self.accounts[account].doubts.values_mut() {
+            has_changed |= doubt.doubt_key(key);
+        }
+        if has_changed {
+            self.entries_changed(account);
+        }
     }
 
     pub(crate) fn add_doubt(&mut self, account: usize, mut doubt: Unanswered) {
@@ -699,16 +748,39 @@ impl LedgerState {
     /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
     /// Reports a refusal after the timeout `patience`.
     pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, timeout: Duration, on_disk_error: OnDiskError) {
-        let now = clock::now();
-        let batch = self.journal.taken + u64::from(!self.journal.is_empty());
-        let waiter = Waiter {
+        self.add_waiter(Waiter {
             ack,
             needs,
-            batch,
-            until: now + timeout,
+            batch: self.journal.next_written(),
+            until: clock::now() + timeout,
             on_disk_error,
-        };
-        if self.is_served(&waiter, now) {
+            is_announced: false,
+        });
+    }
+
+    /// The same for the pending delete of a key that a known hold covers.
+    pub(crate) fn wait_until_saved(
+        &mut self,
+        ack: Ack,
+        (account, sequence): (usize, u64),
+        timeout: Duration,
+    ) {
+        self.add_waiter(Waiter {
+            ack,
+            needs: vec![Need {
+                account,
+                sequence,
+                id: 0,
+            }],
+            batch: self.journal.next_written(),
+            until: clock::now() + timeout,
+            on_disk_error: OnDiskError::Fail,
+            is_announced: true,
+        });
+    }
+
+    fn add_waiter(&mut self, waiter: Waiter) {
+        if self.is_served(&waiter, clock::now()) {
             return waiter.ack.finish(self.success);
         }
         if self.waiters.is_empty() {
@@ -747,7 +819,8 @@ impl LedgerState {
             let account = &self.accounts[need.account];
             account.is_settled(need.sequence, need.id)
                 || is_written
-                    && (account.is_known(need.sequence, need.id, known)
+                    && (waiter.is_announced
+                        || account.is_known(need.sequence, need.id, known)
                         || host::without(host::Rule::DeletesWaitUntilKnown))
         })
     }

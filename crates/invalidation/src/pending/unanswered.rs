@@ -78,10 +78,16 @@ impl Unanswered {
 
     /// The keys that the writes may have changed.
     pub(crate) fn keys_to_delete(&self) -> BTreeSet<Text> {
-        match self.in_order.is_empty() {
-            true => self.writes.keys.clone(),
-            false => self.in_order.iter().flatten().cloned().collect(),
+        if self.in_order.is_empty() {
+            return self.writes.keys.clone();
         }
+        let written = self.in_order.iter().flatten();
+        written.filter(|key| self.writes.have(&key.0)).cloned().collect()
+    }
+
+    /// Puts `key` in doubt if one of the writes has it. Returns whether that is new.
+    pub(crate) fn doubt_key(&mut self, key: &Text) -> bool {
+        self.in_order.iter().flatten().any(|written| written == key) && self.writes.keys.insert(key.clone())
     }
 
     fn awaits_replies(&self) -> bool {

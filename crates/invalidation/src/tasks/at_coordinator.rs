@@ -241,7 +241,7 @@ impl Announcer {
                 .unheard
                 .pop_front_if(|(_, revision)| *revision <= heard && !is_blind)
             {
-                exchange.known(&mut state, version);
+                exchange.acknowledged(&mut state, version);
             }
             given_up.retain(|process| {
                 records.members.contains(process) || records.statements.contains_key(process)

@@ -11,6 +11,7 @@
 //!
 //! A new connection to another router begins with `config from RUN`, so that both learn the other's process.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -240,6 +241,11 @@ impl NamedConnection {
 
     /// Records writes that were sent and got no reply in time, in the order in which they were sent.
     pub fn timed_out(&mut self, keys: Vec<Arc<[u8]>>) {
+        let doubted = keys.iter().cloned().map(Text).collect();
+        self.track(keys, doubted);
+    }
+
+    fn track(&mut self, keys: Vec<Arc<[u8]>>, doubted: BTreeSet<Text>) {
         self.late += keys.len() as u64;
         if keys.is_empty() || host::without(host::Rule::LateWrites) {
             return;
@@ -248,7 +254,8 @@ impl NamedConnection {
         let doubt = Unanswered {
             writes: LateWrites {
                 connection: self.can_be_fenced().then(|| self.name()),
-                keys: keys.iter().cloned().map(Text).collect(),
+                keys: doubted,
+                is_hold: false,
             },
             in_order: keys.into_iter().map(|key| Some(Text(key))).collect(),
             server_answered_at: None,
@@ -288,6 +295,12 @@ impl NamedConnection {
             .for_each(|doubt| doubt.link = link);
         state.refresh(account);
     }
+}
+
+/// Like [`NamedConnection::timed_out`], for the steps of a member's replicated writes. The connection is fenced as usual,
+/// but a key is only in doubt once its write has [deleted it](crate::holds::KeyHold::delete).
+pub fn step_timed_out(connection: &mut NamedConnection, keys: Vec<Arc<[u8]>>) {
+    connection.track(keys, BTreeSet::new());
 }
 
 /// Notes that the oldest unanswered write of a connection has changed nothing, so that it causes no delete. Other writes

@@ -40,6 +40,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How long a delete by pattern leaves the thread to its announcement, and how often it checks whether that is done.
 const HEAD_START: Duration = Duration::from_millis(100);
 const HEAD_START_TICK: Duration = Duration::from_millis(10);
+/// How often a member without a read lease checks whether it may delete again.
+const LEASE_TICK: Duration = Duration::from_millis(50);
 /// How long a deleter without work keeps its connection.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -305,7 +307,12 @@ impl Deleter {
             let job = {
                 let (mut state, now) = (self.ledger.state.lock(), clock::now());
                 let known = state.known(now);
-                state.accounts[self.gate.number].next_job(known, now)
+                // The others may have applied these deletes meanwhile, and clients may have stored the keys again.
+                if state.lacks_majority(now) {
+                    Some(Job::Wait(now + LEASE_TICK))
+                } else {
+                    state.accounts[self.gate.number].next_job(known, now)
+                }
             };
             match job {
                 None if timeout(LINGER, self.gate.work.notified()).await.is_err() => return Ok(()),
@@ -387,9 +394,9 @@ impl Deleter {
         if is_done {
             self.set_reaches(true);
             let mut state = self.ledger.state.lock();
-            refused
-                .iter()
-                .for_each(|(key, _)| state.carry_over(self.gate.number, &key.0));
+            for (key, _) in &refused {
+                state.carry_over(self.gate.number, &key.0);
+            }
             state.carried_out(self.gate.number, owner, report);
         }
         if let Some((_, reply)) = refused.first() {

@@ -30,7 +30,6 @@ use crate::notices::in_force::InForce;
 use crate::notices::polls::{self, Outcome, Post};
 use crate::notices::shared_item::{self, Checked, Checker, Item};
 use crate::notices::statement::{Line, Lines, Statement};
-use crate::pending::majority::Majority;
 use crate::tasks::cluster::Cluster;
 use crate::tasks::task::Task;
 
@@ -248,11 +247,15 @@ impl Poller {
         let reads_until = until.filter(|_| self.alone_at.get().is_none_or(has_polled));
         let has_servers = !posts.is_empty() || state.accounts.iter().all(|account| account.server.is_none());
         let is_cut_off = cluster.is_cut_off(now);
+        state.notice_gap(now);
         if let Some(standing) = state.standing.as_mut().filter(|_| has_servers) {
             standing.reads_until = standing.reads_until.max(reads_until);
             standing.polled_until = standing.polled_until.max(until);
             standing.is_cut_off = is_cut_off;
-            if standing.reached.majority != Majority::NotNeeded {
+            let answered = posts.iter().map(|post| post.answered).collect();
+            standing.reached.note_polls(answered, in_use);
+            standing.reached.renew(now);
+            if standing.reached.is_needed() {
                 let answers = posts.iter().map(|post| post.answers(self.overdue.get()));
                 standing.reached.polled = (watchers
                     .iter()
@@ -264,7 +267,7 @@ impl Poller {
         state.refuse_if_cut_off();
         state.check_lease(now);
         if (state.standing.as_ref()).is_some_and(|standing| standing.reached.vouches(in_use, now)) {
-            exchange.known(&mut state, verdict.known);
+            exchange.polled(&mut state, &verdict);
         }
         drop(state);
         if cluster.reaches_servers.replace(verdict.is_any_answering) && !verdict.is_any_answering {
@@ -311,7 +314,9 @@ impl Poller {
                     .flatten(),
                 false => poll.await,
             };
+            let mut asked_at = began;
             if polled.is_err() && was_connected {
+                asked_at = clock::now();
                 // Retry once on a new connection, because the server may be up while the old one is closed or
                 // stuck.
                 polled = self.poll(&watcher, &mut link).await;
@@ -328,6 +333,7 @@ impl Poller {
             if outcome != Outcome::Failed {
                 self.cluster.has_met_server.set(true);
                 self.cluster.was_informed(began);
+                watcher.post.borrow_mut().answered = Some(asked_at);
             }
             watcher.post.borrow_mut().end(outcome, clock::now());
             self.conclude();

@@ -11,20 +11,20 @@ use std::collections::BinaryHeap;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use invalidation::ServerBacklog;
 use invalidation::gutter_keys::GutterKeys;
+use invalidation::{Ack, AckOutcome, ServerBacklog};
 use parking_lot::Mutex;
 use protocol::UnixSeconds;
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
-use servers::server::Server;
+use servers::server::{FailureReply, Server};
 use service::counter::Counter;
 
 use super::reloads::Reloads;
@@ -110,6 +110,10 @@ pub(crate) struct WorkerContext {
     pub sheds_set: Cell<bool>,
     /// When the worker last went on after a pause of the router. Waits whose end would cost an item begin again then.
     pub resumed_at: Cell<Micros>,
+    /// Whether the router is a member that does not serve in a minority.
+    pub needs_half: bool,
+    /// The clients that have left with an unanswered write during the last wait for the read lease.
+    pub departed: RefCell<ahash::AHashSet<u64>>,
     /// When a request last timed out, or found its server marked down.
     pub stall_seen_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
@@ -209,6 +213,12 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
+    /// Whether a write that misses this replica holds its key there before it deletes it. A client that gets "not found" in
+    /// place of an error relies on the delete.
+    pub(crate) fn holds_first(&self, replica: &Server) -> bool {
+        self.needs_half && replica.set_failure() == FailureReply::Error
+    }
+
     /// Whether some server has lately been silent. One that is only overloaded goes on answering.
     pub(crate) fn has_seen_stall(&self) -> bool {
         (self.stall_seen_at.get()).is_some_and(|at| self.now.get() < at.after(STALL_LINGERS))
@@ -483,6 +493,18 @@ impl TaskContext {
             key: key.clone(),
         });
         subrequest
+    }
+
+    /// Passes an ack to `begin` at once, and returns a future for its outcome.
+    pub(crate) fn outcome_of<B: FnOnce(Ack)>(&self, begin: B) -> impl Future<Output = AckOutcome> + use<B> {
+        let outcome = Arc::new(OnceLock::new());
+        let reported = Arc::clone(&outcome);
+        let waker = self.remote_waker();
+        begin(Ack::new(move |outcome| {
+            reported.get_or_init(|| outcome);
+            waker.clone().wake();
+        }));
+        std::future::poll_fn(move |_| outcome.get().copied().map_or(Poll::Pending, Poll::Ready))
     }
 
     /// Counts a failover.

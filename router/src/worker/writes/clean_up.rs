@@ -3,6 +3,9 @@
 //! The router reads each key through its routes. An item that equals the refused value stays, which spares the ordinary
 //! refills. So does one that replaces it during the check. Any other is deleted like the key of a changed row, so that replicas,
 //! gutters and near caches lose it too.
+//!
+//! A member that was cut off forgets its refused sets instead. Their users have gone on at other machines, so the item that
+//! it would find is probably newer.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -10,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use invalidation::internal::client_queues;
+use invalidation::internal::{client_queues, has_lacked_lease};
 use servers::clock::{self, Micros};
 
 use super::Tables;
@@ -81,6 +84,7 @@ pub(crate) struct CleanUp {
     has_prefixes: Cell<bool>,
     has_only_pools: Cell<bool>,
     has_one_item_per_key: Cell<bool>,
+    has_replicas: Cell<bool>,
 }
 
 /// An item, and its cas unique if the server has one.
@@ -111,6 +115,7 @@ impl CleanUp {
             has_prefixes: Cell::new(false),
             has_only_pools: Cell::new(false),
             has_one_item_per_key: Cell::new(false),
+            has_replicas: Cell::new(false),
         })
     }
 
@@ -118,6 +123,18 @@ impl CleanUp {
         self.has_prefixes.set(config.has_routing_prefixes());
         self.has_only_pools.set(config.has_only_pools());
         self.has_one_item_per_key.set(config.has_one_item_per_key());
+        self.has_replicas.set(!config.replicated.is_empty());
+    }
+
+    /// Whether a failed `set` that began at this time in [`clock::micros`] leaves its key as it is.
+    pub(crate) fn forgets_sets_of(&self, began_us: u64) -> bool {
+        self.has_replicas.get()
+            && has_lacked_lease(&self.shared.invalidations, began_us)
+            && !host::without(host::Rule::CutOffSetsAreForgotten)
+    }
+
+    fn is_forgotten(&self, refused: &Refused) -> bool {
+        refused.is_set() && self.forgets_sets_of(refused.since_us)
     }
 
     pub(crate) const fn has_only_pools(&self) -> bool {
@@ -169,6 +186,9 @@ impl CleanUp {
 
     /// Gives the key a pending delete at each of its servers.
     pub(crate) fn save(&self, refused: &Refused) {
+        if self.is_forgotten(refused) {
+            return;
+        }
         for (server, key) in self.way_of(&(&Rc::new(refused.sample())).into()).places() {
             self.shared.invalidations.miss(server, key);
         }
@@ -193,7 +213,8 @@ impl CleanUp {
     /// Checks the next keys. Returns how long to rest.
     async fn run_batch(&self, cx: &TaskContext) -> Duration {
         let (table, is_stopping) = (&self.writes.refused, self.ends_at.get().is_some());
-        let (is_open, now_us) = (self.shared.gate.is_open(), clock::micros());
+        let now_us = clock::micros();
+        let is_open = self.shared.gate.is_open() && !has_lacked_lease(&self.shared.invalidations, now_us);
         if (self.ends_at.get()).is_some_and(|end| end <= cx.now() || !is_open) {
             self.save_all();
             return Duration::ZERO;
@@ -313,7 +334,7 @@ impl CleanUp {
         let (table, counters) = (&self.writes.refused, &cx.worker().counters);
         counters.refused_checked.add(1);
         let mut has_failed = false;
-        if !found.as_ref().is_some_and(|(item, _)| refused.spares(item)) {
+        if !self.is_forgotten(refused) && !found.as_ref().is_some_and(|(item, _)| refused.spares(item)) {
             let writes = &self.writes.open;
             let _newer_writes_wait = writes.block(Arrival {
                 key: writes.hash(self.bare(&refused.key)),
@@ -328,7 +349,9 @@ impl CleanUp {
             }
         }
         // The routes may be others when the gate opens again.
-        if table.end(refused) && has_failed && (self.shared.gate.is_open() || !table.add(refused.clone())) {
+        let is_open =
+            self.shared.gate.is_open() && !has_lacked_lease(&self.shared.invalidations, clock::micros());
+        if table.end(refused) && has_failed && (is_open || !table.add(refused.clone())) {
             self.save(refused);
         }
     }

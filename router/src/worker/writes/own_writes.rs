@@ -20,6 +20,8 @@ pub(crate) struct OwnWrites {
 
 pub(crate) struct OwnWrite {
     pub ticket: Ticket,
+    /// When it arrived, in the microseconds of the process.
+    pub began_us: u64,
     /// The client, unless it waits for no reply.
     pub awaited_by: Option<ClientId>,
     pub is_held: bool,
@@ -27,6 +29,8 @@ pub(crate) struct OwnWrite {
     pub is_conditional_delete: bool,
     /// The refused write that needs no clean-up any more if this one is stored.
     pub replaces: Option<Box<Refused>>,
+    /// The refused delete that this `set` stands for, unless a member that was cut off forgets the `set`.
+    pub follows_delete: Option<Box<Refused>>,
 }
 
 /// One number for each recipient of a client's write, because that is the cheapest to hash.

@@ -116,6 +116,10 @@ impl Refused {
         }
     }
 
+    pub(crate) fn is_set(&self) -> bool {
+        self.op == Op::Set
+    }
+
     /// Whether `item` is what this write would have stored, so that it may stay.
     pub(crate) fn spares(&self, item: &CopiedItem) -> bool {
         self.digest.is_some_and(|digest| digest.fits(item))

@@ -16,12 +16,11 @@
 use std::cell::OnceCell;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use invalidation::AckOutcome;
 use invalidation::gutter_keys::{Gutter, GutterWrite};
-use invalidation::{Ack, AckOutcome};
 use servers::server::FailureReply;
 
 use super::FailoverRoute;
@@ -324,7 +323,7 @@ impl FailoverRoute {
     /// Waits until the pending deletes are saved on disk and announced to other routers, as far as the settings
     /// provide for that. Returns false if that failed.
     async fn are_pending_deletes_kept(&self, cx: &TaskContext) -> bool {
-        outcome_of(|ack| self.ledger.when_kept(ack), cx).await != AckOutcome::Refused
+        cx.outcome_of(|ack| self.ledger.when_kept(ack)).await != AckOutcome::Refused
             || !self.ledger.are_durable()
     }
 
@@ -347,7 +346,7 @@ impl FailoverRoute {
     async fn is_marked(&self, cx: &TaskContext) -> bool {
         match &self.gutters.mark {
             Some(mark) if !host::without(host::Rule::FailoversAreMarked) => {
-                outcome_of(|ack| mark.set(ack), cx).await != AckOutcome::Refused
+                cx.outcome_of(|ack| mark.set(ack)).await != AckOutcome::Refused
             }
             _ => true,
         }
@@ -355,16 +354,6 @@ impl FailoverRoute {
 }
 
 /// Calls `begin`, and waits until it finishes its [`Ack`].
-async fn outcome_of(begin: impl FnOnce(Ack), cx: &TaskContext) -> AckOutcome {
-    let outcome = Arc::new(OnceLock::new());
-    let (told, waker) = (Arc::clone(&outcome), cx.remote_waker());
-    begin(Ack::new(move |outcome| {
-        told.get_or_init(|| outcome);
-        waker.clone().wake();
-    }));
-    *std::future::poll_fn(|_| outcome.get().map_or(Poll::Pending, Poll::Ready)).await
-}
-
 async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
     if write.waits() {
         let mut timeout = cx.sleep(DISK_TIMEOUT);

@@ -21,7 +21,8 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use invalidation::MARKER_SUFFIX;
 
-use super::member::{Member, Missed, may_have_done};
+use super::member::{Member, may_have_done};
+use super::missed::Missed;
 use super::writes::Writes;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::join_all;
@@ -105,7 +106,8 @@ impl MarkerStores {
         let owners = Some(&*writes.owners).filter(|owners| !owners.is_changing())?;
         let holders = owners.in_order(&request.key, &request.hashed).holders;
         let (stores, leader) = (self.stores_for(&holders, request, cx)?, holders[0]);
-        let (mut missed, ended) = (Missed::default(), cx.connections_ended());
+        let mut missed = Missed::new(owners);
+        let ended = cx.connections_ended();
         let asked = Vec::from_iter(
             holders
                 .iter()

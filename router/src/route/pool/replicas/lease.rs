@@ -13,7 +13,8 @@ use std::time::Duration;
 use servers::clock::Micros;
 
 use super::line::{QUICK_TRIES, polling_pause};
-use super::member::{Member, Missed};
+use super::member::Member;
+use super::missed::Missed;
 use crate::route::engine::TaskContext;
 use crate::route::engine::deadline::CHECK_EVERY;
 use crate::route::engine::task::Subrequest;

@@ -14,7 +14,8 @@ use std::time::Duration;
 use protocol::internal::stored_number;
 use servers::clock::Micros;
 
-use super::member::{Member, Missed};
+use super::member::Member;
+use super::missed::Missed;
 use super::rivals::{Demand, Rivals};
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;

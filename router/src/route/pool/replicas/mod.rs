@@ -6,11 +6,12 @@
 //! |---|---|
 //! | `owners` | which servers hold a key, also while the servers change |
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
-//! | `waiting_gets` | gets that wait, because a stalled owner keeps them from all replicas |
+//! | `waiting_gets` | gets that wait, because a stall or an outage keeps them from all replicas |
 //! | `uniques` | the cas uniques that clients see |
 //! | `turn` | the right to write a key, which one router has at a time |
 //! | `line`, `rivals` | the order in which routers get the lease of a contested key |
 //! | `survey`, `claims`, `write` | the steps of every write |
+//! | `missed`, `holds` | the replicas that a write has missed, and when they may be deleted |
 //! | `reserve` | the first two steps of an `add` in one round trip |
 //! | `effect` | finds the result of a command whose leader has failed |
 //! | `writes` | lets a router's writes of one key share a lease |
@@ -27,8 +28,13 @@ mod member;
 mod rivals;
 mod uniques;
 
-mod line;
 mod owners;
+
+mod holds;
+
+mod missed;
+
+mod line;
 mod placeholders;
 
 mod lease;
@@ -140,6 +146,7 @@ impl Replicas {
             &self.ring,
             before,
             self.zone.as_deref(),
+            &builder.worker,
         ));
         let id = builder.worker.pool_id(&self.pool.name);
         let route: Handle = Rc::new(CopiesRoute {
@@ -214,6 +221,10 @@ impl Route for CopiesRoute {
             Op::Get | Op::Gets if tried.memo == waiting_gets::FOR_LEASE => Box::pin(async move {
                 let route: Handle = Rc::<Self>::clone(&self);
                 waiting_gets::after_renewal(&self.owners, &route, tried.last, &request, &cx).await
+            }),
+            Op::Get | Op::Gets if tried.memo == waiting_gets::FOR_OUTAGE => Box::pin(async move {
+                let route: Handle = Rc::<Self>::clone(&self);
+                waiting_gets::after_outage(&self.owners, &route, tried.last, &request, &cx).await
             }),
             Op::Get | Op::Gets if tried.last.is_some() => {
                 Box::pin(

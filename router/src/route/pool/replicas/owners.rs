@@ -11,10 +11,11 @@
 use std::sync::Arc;
 
 use cluster::transition::Phase;
-use invalidation::Ledger;
+use invalidation::{Ledger, MARKER_SUFFIX};
 use servers::server::Address;
 
 use super::member::Member;
+use crate::route::engine::WorkerContext;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::wire::request::RequestRef;
 
@@ -71,6 +72,9 @@ impl<'m> Team<'m> {
 
 pub(super) struct Owners {
     pub members: Box<[Member]>,
+    /// Whether the servers are those of `hearth serve`, so that a network outage can separate this router and one replica
+    /// from the rest.
+    pub are_members: bool,
     phase: Phase,
     /// The list whose first owner leads, and the other list of a change.
     leading: Side,
@@ -84,6 +88,7 @@ impl Owners {
         ring: &Arc<KeyRing>,
         before: Option<(Phase, &Arc<KeyRing>)>,
         zone: Option<&str>,
+        worker: &WorkerContext,
     ) -> Self {
         let side = |ring| Side::new(ring, &members, zone);
         let (phase, leading, other) = match before {
@@ -92,6 +97,7 @@ impl Owners {
             Some((phase, before)) => (phase, side(ring), Some(side(before))),
         };
         Self {
+            are_members: members.iter().all(|member| worker.holds_first(&member.server)),
             members,
             phase,
             leading,
@@ -130,6 +136,24 @@ impl Owners {
             team.holders.sort_by_cached_key(|member| !member.may_read(key));
         }
         team
+    }
+
+    /// Orders the replicas by their claim to lead a write. A member's own comes last, because the followers lose their
+    /// items in step 2, so its crash would otherwise take the only one with it. Markers keep their first owner.
+    pub(super) fn by_leadership<'m>(
+        &self,
+        holders: &[&'m Member],
+        request: &RequestRef<'_>,
+    ) -> Vec<&'m Member> {
+        let mut holders = holders.to_vec();
+        if self.are_members
+            && !request.key.ends_with(MARKER_SUFFIX)
+            && !host::without(host::Rule::LeaderIsRemote)
+            && let Some(near) = self.near(request)
+        {
+            holders.sort_by_key(|holder| holder.is(near));
+        }
+        holders
     }
 
     /// The key's first owner, which leads its writes while it is well and has the item.

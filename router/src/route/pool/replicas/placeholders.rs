@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use cluster::transition::CLAIM_TTL;
 
-use super::member::{Member, Missed, ask_all};
+use super::member::{Member, ask_all};
+use super::missed::Missed;
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::copy::Placeholder;

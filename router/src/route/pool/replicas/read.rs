@@ -354,6 +354,7 @@ impl Reads {
                     && is_full
                     && !search.was_late
                     && !(reply.found_placeholder() && cx.worker.has_seen_stall())
+                    && !(owners.are_members && (search.has_first_placeholder || reply.found_placeholder()))
                 {
                     return Step::Accept;
                 }
@@ -404,6 +405,14 @@ impl Reads {
         {
             cx.memo = search.asking(slow);
             return ask(slow, 0, cx);
+        }
+        if owners.are_members
+            && cx.request.counts_as_get()
+            && !cx.explains
+            && waiting_gets::awaits_outage(owners, cx.request, cx.worker)
+        {
+            cx.memo = waiting_gets::FOR_OUTAGE;
+            return Step::Task;
         }
         if !search.has_missed
             && cx.request.counts_as_get()
@@ -499,7 +508,9 @@ fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -
             error: UpstreamError::Timeout | UpstreamError::Tko,
             ..
         } if search.has_first_placeholder || search.has_first_missed && search.is_patient => search.first,
-        reply if reply.found_placeholder() && has_silent_owner() => search.last,
+        // Members disagree on the leader, so two of their sets can replace all replicas with placeholders.
+        reply if reply.found_placeholder() && (owners.are_members || has_silent_owner()) => search.last,
+        _ if owners.are_members && search.has_first_placeholder => search.first,
         _ => return None,
     };
     cx.memo = place.into();

@@ -13,7 +13,8 @@ use servers::server::FailureReply;
 
 use super::lease::KeyLease;
 use super::line::Line;
-use super::member::{Member, Missed, ask_all};
+use super::member::{Member, ask_all};
+use super::missed::Missed;
 use super::owners::Owners;
 use super::placeholders::Placed;
 use super::rivals::Demand;
@@ -96,7 +97,7 @@ pub(super) async fn reserve<'m>(
     });
     let survey = Survey {
         seen: replicas.iter().map(|member| (*member, Held::Nothing)).collect(),
-        leader: replicas[0],
+        leader: owners.by_leadership(replicas, &request.into())[0],
         held: Held::Nothing,
         value: None,
         placed: Some(claimed.collect()),

@@ -4,13 +4,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
-use invalidation::internal::{is_catching_up, may_need_refill};
+use invalidation::internal::{has_had_deletes_within, is_catching_up, may_need_refill};
 use servers::clock::Micros;
 
 use super::effect::needs_value;
 use super::lease::KeyLease;
 use super::line::Line;
-use super::member::{Member, Missed, copyable};
+use super::member::{Member, copyable};
+use super::missed::Missed;
 use super::owners::{Owners, Team};
 use super::placeholders::{self, Placed};
 use super::rivals::Demand;
@@ -95,8 +96,8 @@ impl<'m> Survey<'m> {
                 member.may_read(&request.key) && !member.is_filling() && !member.has_failed.get()
             };
             // A server that has just stalled may lack the item, so gets need the replica of another one.
-            let well = team
-                .holders
+            let candidates = owners.by_leadership(&team.holders, &request.into());
+            let well = candidates
                 .iter()
                 .copied()
                 .filter(|member| is_set && is_well(member));
@@ -112,7 +113,7 @@ impl<'m> Survey<'m> {
                     (Self::of_set(team, leader, placed, missed, began), busy)
                 }
                 None => {
-                    let survey = Self::read(team, &batch, missed, cx);
+                    let survey = Self::read(team, &candidates, &batch, missed, cx);
                     let busy = lease.answered(asked, missed).await;
                     (survey.answered(owners, request, missed, began).await, busy)
                 }
@@ -149,7 +150,11 @@ impl<'m> Survey<'m> {
                 has_lease.then_some(())?;
             } else if is_outdated && !had_lease {
                 continue;
-            } else if survey.awaits_lease(request, missed, cx.now()) && cx.now() < deadline {
+            } else if missed.has_lacked_lease() {
+                return Some((survey, batch));
+            } else if (survey.awaits_lease(request, missed, cx.now()) || survey.awaits_rival(owners, request))
+                && cx.now() < deadline
+            {
                 lease.release(missed).await;
                 lease.pause(first_try).await;
             } else if survey.is_open(owners, request) && cx.now() < since.after(YIELD_MAX) {
@@ -187,9 +192,15 @@ impl<'m> Survey<'m> {
         }
     }
 
-    fn read(team: Team<'m>, batch: &[Rc<OwnedRequest>], missed: &Missed<'m>, cx: &TaskContext) -> Reads<'m> {
+    fn read(
+        team: Team<'m>,
+        candidates: &[&'m Member],
+        batch: &[Rc<OwnedRequest>],
+        missed: &Missed<'m>,
+        cx: &TaskContext,
+    ) -> Reads<'m> {
         let (request, mut wants_value) = (&batch[0], batch.iter().any(|request| needs_value(request)));
-        let readable = team.holders.iter().copied();
+        let readable = candidates.iter().copied();
         let readable = readable.filter(|member| !missed.has(member) && member.may_read(&request.key));
         let ask = |member: &'m Member| {
             let read = match !member.has_failed.get() && std::mem::take(&mut wants_value) {
@@ -206,15 +217,24 @@ impl<'m> Survey<'m> {
     /// dead, the more must speak for that, because clients must be able to create items without it.
     pub(super) fn may_lack_item(
         &self,
+        owners: &Owners,
         request: &OwnedRequest,
         (slow, error): (&Member, UpstreamError),
         cx: &TaskContext,
     ) -> bool {
         let down_at = cx.worker().marked_down_at(&slow.server);
-        let may_lack_it = |(member, _): &(&Member, Held)| match error {
+        let looks_dead = cx.worker().cannot_connect(&slow.server);
+        let is_wary = owners.are_members && !host::without(host::Rule::LoneMissesAreDistrusted);
+        // Deletes that have come since then show that the other machine runs, or that this one was cut off.
+        let has_lost_items_since = |member: &Member| {
+            let down_for = cx.now().0.saturating_sub(down_at.unwrap_or_default().0);
+            is_wary && has_had_deletes_within(&member.account, Duration::from_micros(down_for))
+        };
+        let may_lack_it = |(member, held): &(&Member, Held)| match error {
             _ if host::without("LastCopyStays") => false,
+            _ if is_wary && !looks_dead && matches!(held, Held::Placeholder(_)) => true,
             UpstreamError::Timeout => member.is_filling() || may_need_refill(&member.account),
-            _ if cx.worker().cannot_connect(&slow.server) => false,
+            _ if looks_dead && !has_lost_items_since(member) => false,
             _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => may_need_refill(&member.account),
             _ => is_catching_up(&member.account),
         };
@@ -242,6 +262,16 @@ impl<'m> Survey<'m> {
         request.op != Op::Set
             && !self.held.is_item()
             && unseen.any(|member| member.is_readable_soon(&request.key, last_copy(), now))
+    }
+
+    /// Whether another router's write holds a replica, and may have the item in its hands.
+    fn awaits_rival(&self, owners: &Owners, request: &OwnedRequest) -> bool {
+        let holders = &self.team.holders;
+        owners.are_members
+            && request.op != Op::Set
+            && !self.held.is_item()
+            && self.seen.len() < holders.len()
+            && holders.iter().any(|holder| holder.is_held(&request.key))
     }
 
     /// Whether the answer to `request` depends on a replica that another request has claimed. That request may be a set

@@ -1,4 +1,4 @@
-//! Gets that a stalled owner keeps from the other replicas for a moment. A miss would log the user out, so they wait, as
+//! Gets that a stalled owner or a network outage keeps from the replicas for a moment. A miss would log the user out, so they wait, as
 //! they would for a stalled memcached.
 
 use std::rc::Rc;
@@ -7,17 +7,55 @@ use std::time::Duration;
 use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal};
 
 use super::lease::is_taken_at;
+use super::member::Member;
 use super::owners::Owners;
 use super::uniques::tagged;
-use crate::route::engine::{Handle, TaskContext};
+use crate::route::engine::{Handle, TaskContext, WorkerContext};
+use crate::route::state::recovery::{WAIT_AFTER_PAUSE, renewal_deadline};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 
 /// The pause between two reads doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(160);
+/// A member's get also waits for writes that nothing delays, so its first pause is shorter.
+const MEMBERS_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The memo of a get that waits for the read lease.
 pub(super) const FOR_LEASE: u64 = u64::MAX;
+/// The memo of a get that waits in a member's outage.
+pub(super) const FOR_OUTAGE: u64 = u64::MAX - 1;
+
+/// Whether a member may not read a replica that can have the item, but probably will in a moment. Its read lease is being
+/// renewed, or another router holds the key there.
+pub(super) fn awaits_outage(owners: &Owners, request: &RequestRef<'_>, worker: &WorkerContext) -> bool {
+    if owners.members.iter().all(|member| member.account.is_readable()) {
+        return false;
+    }
+    let holders = owners.in_order(request.key, request.hashed).holders;
+    renewal_deadline(owners.ledger(), worker).is_some()
+        || holders.iter().any(|holder| holder.is_held(request.key))
+}
+
+/// Reads through `route` again when that wait is over. `last` is the result of the first read, if it was sent.
+pub(super) async fn after_outage(
+    owners: &Owners,
+    route: &Handle,
+    last: Option<Reply>,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Reply {
+    let deadline = cx.now().after(WAIT_AFTER_PAUSE);
+    while awaits_outage(owners, &request.into(), cx.worker()) {
+        if cx.now() >= deadline {
+            return last.unwrap_or_else(|| owners.members[0].unreadable());
+        }
+        cx.sleep(PAUSE_MIN).await;
+    }
+    match last {
+        Some(_) => cx.ask(route, &Rc::new(request.repeated())).await,
+        None => cx.ask(route, request).await,
+    }
+}
 
 /// Whether the read leases of all owners have just ended.
 #[cold]
@@ -63,17 +101,17 @@ pub(super) async fn after_write(
     };
     // The write waits for one timeout, and then for the other routers.
     let deadline = cx.now().after(2 * member.server.server_timeout);
-    let (again, mut pause) = (Rc::new(request.repeated()), PAUSE_MIN);
+    let again = Rc::new(request.repeated());
+    let mut pause = if owners.are_members {
+        MEMBERS_PAUSE_MIN
+    } else {
+        PAUSE_MIN
+    };
     while member.may_read(&request.key) {
         let is_taken = is_taken_at(member, request, cx);
         let reply = member.ask(&again, cx).await;
         if reply.is_hit() {
-            (cx.worker()).count_get(&request.into(), &member.server, |keys| &keys.later_hits);
-            let tag = owners.tag(member, &request.key, &request.hashed);
-            return match request.op {
-                Op::Gets => reply.with_cas_changed(|cas| tagged(cas, tag)),
-                _ => reply,
-            };
+            return later_hit(owners, member, reply, request, cx);
         }
         if !reply.is_miss() || is_taken.await != Some(true) || cx.now() >= deadline {
             break;
@@ -81,5 +119,32 @@ pub(super) async fn after_write(
         cx.sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
     }
+    // Of two members' writes, each may have removed the other's follower, which leaves the item at a leader alone.
+    if owners.are_members {
+        for other in owners.in_order(&request.key, &request.hashed).holders {
+            if !other.is(member) && !other.has_failed.get() && other.may_read(&request.key) {
+                let reply = other.ask(&again, cx).await;
+                if reply.is_hit() {
+                    return later_hit(owners, other, reply, request, cx);
+                }
+            }
+        }
+    }
     Reply::nothing(request)
+}
+
+/// Counts a hit at `member`, and gives its cas unique the form that clients see.
+fn later_hit(
+    owners: &Owners,
+    member: &Member,
+    hit: Reply,
+    request: &Rc<OwnedRequest>,
+    cx: &TaskContext,
+) -> Reply {
+    (cx.worker()).count_get(&request.into(), &member.server, |keys| &keys.later_hits);
+    let tag = owners.tag(member, &request.key, &request.hashed);
+    match request.op {
+        Op::Gets => hit.with_cas_changed(|cas| tagged(cas, tag)),
+        _ => hit,
+    }
 }

@@ -17,20 +17,23 @@
 //! | `delete` | claims the leader too, and has no step 3 |
 //! | `touch`, `gat` | go to all replicas after step 1, because they change no value |
 //!
-//! A server that fails is announced before step 3 and after it. If the leader fails, the router finds the
+//! A server that fails is announced before step 3 and after it, which a member [may withdraw](super::holds). If the leader fails, the router finds the
 //! [result](super::effect) itself, so the item survives at the followers.
 
 use std::rc::Rc;
 
+use invalidation::internal::note_lacking;
 use protocol::Exptime;
 use protocol::encode::response::NON_NUMERIC;
 use servers::clock::Micros;
 use servers::server::FailureReply;
 
 use super::effect::{effect, is_not_numeric, needs_value};
+use super::holds::Withdrawal;
 use super::lease::KeyLease;
 use super::line::Line;
-use super::member::{Member, Missed, copyable, may_have_done};
+use super::member::{Member, copyable, may_have_done};
+use super::missed::Missed;
 use super::owners::Owners;
 use super::placeholders::{self, Placed};
 use super::read::Start;
@@ -93,6 +96,8 @@ struct Write<'m, 't> {
     /// Whether the followers have been claimed, and whether the leader has got a command since.
     is_prepared: bool,
     has_run: bool,
+    /// Whether a member has sent the placeholders of a delete.
+    has_cleared: bool,
     /// Whether the survey cannot be relied on, for example because of a write that takes no leases.
     needs_new_lease: bool,
     /// Whether the value no longer depends on the one before the lease.
@@ -124,7 +129,8 @@ pub(super) async fn write<'m>(
     let request = order.request;
     let (lease, line) = (KeyLease::of(request, cx), Line::of(request, rivals, cx));
     let work = async {
-        let (mut missed, waits) = (Missed::default(), (&lease, &line, order.deadline));
+        let mut missed = Missed::new(owners);
+        let waits = (&lease, &line, order.deadline);
         let (requests, mut taken) = ((request, order.batch), None);
         if order.purpose == Purpose::NewItem {
             taken = reserve(owners, (&lease, &line), requests, &mut missed, cx).await;
@@ -139,8 +145,10 @@ pub(super) async fn write<'m>(
         // A slow server would lose its replica to a pending delete. It is asked again if that leaves time for the steps.
         let slow = missed
             .slow
-            .filter(|slow| survey.may_lack_item(request, *slow, cx));
+            .filter(|slow| survey.may_lack_item(owners, request, *slow, cx));
+        let is_outdated = missed.has_lacked_lease();
         let failure = slow
+            .filter(|_| !is_outdated)
             .filter(|(slow, error)| {
                 *error == UpstreamError::Tko
                     || order.deadline <= cx.now().after(2 * slow.server.server_timeout)
@@ -157,7 +165,8 @@ pub(super) async fn write<'m>(
             result: NewValue::AtLeader,
             is_prepared: false,
             has_run: false,
-            needs_new_lease: slow.is_some(),
+            has_cleared: false,
+            needs_new_lease: slow.is_some() || is_outdated,
             is_replaced: false,
             assigned: None,
             loss: None,
@@ -167,7 +176,9 @@ pub(super) async fn write<'m>(
         match order.purpose {
             Purpose::Commands | Purpose::NewItem => write.run(&batch).await,
             Purpose::EqualCopies => {
-                write.prepare(Whom::Followers).await;
+                if !is_outdated {
+                    write.prepare(Whom::Followers).await;
+                }
                 write
                     .replies
                     .extend((!write.needs_new_lease).then(|| Reply::nothing(request)));
@@ -235,6 +246,7 @@ impl<'m> Write<'m, '_> {
             && steps < STEPS_MAX
             && self.loss.is_none()
             && !self.needs_new_lease
+            && self.missed.withdrawal.is_none()
             && !self.lease.may_have_ended()
         {
             let request = self.for_leader(first);
@@ -421,6 +433,14 @@ impl<'m> Write<'m, '_> {
             self.survey.held = Held::Nothing;
             return None;
         }
+        if self.owners.are_members {
+            // Until its first placeholder, a delete can start again.
+            self.missed.announce(self.request, self.cx).await;
+            if self.missed.withdrawal.is_some() {
+                return None;
+            }
+            self.has_cleared = true;
+        }
         self.prepare(Whom::Everyone).await;
         if !self.has_plain_writers() {
             return None;
@@ -547,6 +567,14 @@ impl<'m> Write<'m, '_> {
                 Whom::Followers
             })
             .await;
+        // A rival that has missed this server would delete the result. A write with holds of its own has ruled that out.
+        if self.owners.are_members
+            && self.missed.members().is_empty()
+            && (leader.is_held(&first.key) || self.missed.has_lacked_lease())
+        {
+            self.needs_new_lease = true;
+            return;
+        }
         // Another router has announced this server, so it may have made another one the leader.
         if !is_set && !leader.may_read(&first.key) || self.missed.has(leader) {
             if error.is_none() && self.keeps_replicas() {
@@ -742,10 +770,12 @@ impl<'m> Write<'m, '_> {
             return self.written();
         }
         // A missed server may have got a replica of the old value since it was announced.
-        if self.has_run {
+        if self.has_changed() {
             self.missed.announce_again(request, cx).await;
         }
         let value = match std::mem::replace(&mut self.result, NewValue::AtLeader) {
+            // The other routers go on reading the leader, which may not have run the command.
+            _ if self.missed.withdrawal.is_some() && self.missed.has(leader) => None,
             NewValue::Known(value) => value,
             NewValue::AtLeader if self.missed.has(leader) || !leader.may_read(&request.key) => None,
             NewValue::AtLeader => self.read_leader(None).await.ok().and_then(|(_, value)| value),
@@ -763,6 +793,8 @@ impl<'m> Write<'m, '_> {
             match reply.kind() {
                 Kind::Stored => replicas.push((member, reply.meta_flag(b'c'))),
                 _ if is_last_copy && may_have_done(&reply) => {}
+                // The server has a placeholder or nothing, and no item is left that it could lack.
+                _ if matches!(reply, Reply::Failed { .. }) && self.owners.are_members && value.is_none() => {}
                 _ if matches!(reply, Reply::Failed { .. }) => self.missed.add(member, reply),
                 Kind::Deleted | Kind::NotFound if value.is_some() => self.lacking.push(member),
                 Kind::Deleted | Kind::NotFound => {}
@@ -781,7 +813,21 @@ impl<'m> Write<'m, '_> {
             placeholders::remove_foreign(member, leader, request, &mut self.missed, cx).await;
             self.lacking.extend(value.is_some().then_some(member));
         }
-        self.missed.announce(request, cx).await;
+        // A member deletes no replica for a write that has changed nothing.
+        if self.has_changed() || !self.owners.are_members {
+            self.missed.announce(request, cx).await;
+        }
+        if self.missed.withdrawal.is_some() || self.missed.has_lacked_lease() {
+            let missed = self.missed.members();
+            for member in self
+                .placed
+                .iter()
+                .map(|placed| placed.member)
+                .chain(missed.iter().copied())
+            {
+                note_lacking(&member.ledger, &member.account, &request.key);
+            }
+        }
         self.correct_replies(&replicas);
         if !was_kept && self.missed.failure.is_some() {
             // A replica may have brought the old value from a server that was missed.
@@ -789,6 +835,10 @@ impl<'m> Write<'m, '_> {
                 .fill(Reply::server_error("the write has taken too long: try again"));
         }
         self.written()
+    }
+
+    const fn has_changed(&self) -> bool {
+        self.has_run || self.has_cleared
     }
 
     /// Whether the leader has failed, and one follower takes its place. If that one is slow too, it has its placeholder or the
@@ -863,6 +913,9 @@ impl<'m> Write<'m, '_> {
     }
 
     fn written(mut self) -> Written<'m> {
+        if self.missed.withdrawal == Some(Withdrawal::Outdated) && !self.has_changed() {
+            self.replies.clear();
+        }
         for reply in &mut self.replies {
             self.missed.answer(reply, self.owners.ledger());
         }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
+use invalidation::internal::has_read_lease;
 
-use super::member::Missed;
+use super::missed::Missed;
 use super::owners::Owners;
 use super::pace::Pace;
 use super::restore::Repairs;
@@ -17,6 +18,7 @@ use super::write::{Order, Purpose, Written, write};
 use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
 use crate::route::pool::held::Held;
+use crate::route::state::recovery;
 use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
@@ -26,6 +28,9 @@ use crate::wire::request::{Op, OwnedRequest};
 const BATCH_MAX: usize = 1024;
 /// The keys are spread over this many locks, so that workers seldom wait for one.
 const SHARDS: usize = 64;
+/// A member's write that starts again for the second time first pauses for up to this long, so that two rivals do not
+/// withdraw in step.
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// What the workers share for the writes to one pool. Gets use none of it.
 pub(super) struct SharedWrites {
@@ -103,7 +108,14 @@ impl Writes {
             let others = waiting.iter().skip(1).map(|waiter| Rc::new(waiter.job.clone()));
             [Rc::clone(request)].into_iter().chain(others).collect()
         };
+        let mut attempts = 0;
         while cx.now() < deadline() {
+            attempts += 1;
+            if self.owners.are_members
+                && let Err(error) = self.await_attempt(request, attempts, cx).await
+            {
+                return error;
+            }
             let order = Order {
                 request,
                 batch: &batch,
@@ -141,13 +153,35 @@ impl Writes {
         no_lease()
     }
 
+    /// Lets a member's write wait for the read lease. Returns the error of one that must not go on.
+    async fn await_attempt(
+        &self,
+        request: &OwnedRequest,
+        attempt: u32,
+        cx: &TaskContext,
+    ) -> Result<(), Reply> {
+        if attempt > 2 {
+            let longest = BACKOFF_MAX.min(Duration::from_millis(10) * attempt * attempt);
+            cx.sleep(longest.mul_f64(host::random::unit())).await;
+        }
+        let (ledger, any) = (self.owners.ledger(), &self.owners.members[0].account);
+        if any.is_readable() || has_read_lease(ledger, any) {
+            return Ok(());
+        }
+        recovery::await_renewal(ledger, cx).await;
+        match recovery::abandoned(request, cx) {
+            Some(error) => Err(error),
+            None if has_read_lease(ledger, any) => Ok(()),
+            None => Err(Reply::server_error(
+                "this machine does not reach half of the servers",
+            )),
+        }
+    }
+
     /// Lets all owners miss a `set`. It needs no lease, because it changes nothing at the servers.
     pub(super) async fn shed(&self, request: &OwnedRequest, cx: &TaskContext) -> Reply {
-        let (everyone, mut missed) = (
-            self.owners.of(&request.key, &request.hashed).everyone(),
-            Missed::default(),
-        );
-        for member in everyone {
+        let mut missed = Missed::new(&self.owners);
+        for member in self.owners.of(&request.key, &request.hashed).everyone() {
             let failure = member.failure(UpstreamError::Late);
             missed.add(member, failure.failing_as(member.server.set_failure()));
         }
