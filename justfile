@@ -22,7 +22,7 @@ test *filter:
 # Simulate clusters from seeds, for example `just simulate 0..100`
 [group('checks')]
 simulate seeds='':
-    SEEDS={{ seeds }} cargo test --profile quick -p surface -p router --lib -- seeds_keep_the_promises members_keep_the_promises_and --nocapture
+    SEEDS={{ seeds }} cargo test --profile quick -p surface -p router --lib -- seeds_keep_the_promises members_keep_the_promises_and a_short_outage_of_one_member --nocapture
 
 # Simulate thousands of fresh seeds, and save the plans that fail
 [group('checks')]

@@ -23,6 +23,7 @@ mod member_plan;
 mod scenarios;
 
 mod member_host;
+mod outage_plan;
 
 mod router;
 mod rules;
@@ -53,7 +54,11 @@ mod stalls;
 
 mod story;
 
+mod member_site;
+mod users;
+
 mod member_story;
+mod outage_story;
 
 mod runner;
 mod script;
@@ -65,6 +70,7 @@ mod dropped;
 mod given_up;
 mod holds;
 mod members;
+mod outages;
 mod promotions;
 mod regressions;
 mod replies;

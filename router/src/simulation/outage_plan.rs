@@ -1,0 +1,82 @@
+//! The plan that a seed generates for short outages of one member, under sessions, locks and counters.
+
+use std::time::Duration;
+
+use host::simulation::{Dice, Link};
+
+use super::member_plan::Victim;
+use super::plan::End;
+
+#[derive(Debug, Clone)]
+pub(super) struct OutagePlan {
+    pub seed: u64,
+    pub members: usize,
+    pub latency_max_ms: u64,
+    pub victim: Victim,
+    pub outage: Outage,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Outage {
+    /// The machine loses its network so many `times`, with a gap in between. The links are those from it and to it.
+    Cut {
+        links: (Link, Link),
+        lasts: Duration,
+        gap: Duration,
+        times: usize,
+    },
+    /// As in a live migration, its network returns a little after its processes.
+    Pause {
+        lasts: Duration,
+        network_late: Duration,
+    },
+    Crash {
+        end: End,
+        lasts: Duration,
+    },
+    /// Its service stops a moment after those of all others, and starts again well after them.
+    LastToStop,
+}
+
+impl OutagePlan {
+    pub(super) fn draw(seed: u64) -> Self {
+        let mut dice = Dice(seed ^ 0x007A_6E5);
+        let members = dice.pick(&[2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 11]);
+        let other = Victim::Other(dice.below(members));
+        let lasts = Duration::from_millis(200) + dice.millis_up_to(4800);
+        let links = dice.pick(&[
+            (Link::Holds, Link::Holds),
+            (Link::Holds, Link::Holds),
+            (Link::Refuses, Link::Refuses),
+            (Link::Holds, Link::Open),
+            (Link::Open, Link::Holds),
+        ]);
+        let gap = Duration::from_millis(100) + dice.millis_up_to(1900);
+        let cut = |times| Outage::Cut {
+            links,
+            lasts,
+            gap,
+            times,
+        };
+        let outage = match dice.below(12) {
+            0..=3 => cut(1),
+            4..=6 => cut(2 + dice.below(3)),
+            7 | 8 => Outage::Pause {
+                lasts,
+                network_late: dice.millis_up_to(500),
+            },
+            9 | 10 => Outage::Crash {
+                end: dice.pick(&[End::Kill, End::PowerFailure]),
+                lasts,
+            },
+            _ => Outage::LastToStop,
+        };
+        Self {
+            seed,
+            members,
+            latency_max_ms: dice.pick(&[1, 3, 3]),
+            victim: dice.pick(&[Victim::Coordinator, other]),
+            outage,
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The tests that run short outages of one member from seeds. They take `SEEDS`, `TRACE` and `WITHOUT` like the others.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::ops::Range;
+use std::sync::mpsc::channel;
+
+use host::simulation::Setup;
+
+use super::outage_plan::OutagePlan;
+use super::outage_story;
+use super::runner::{Runner, side_by_side};
+use super::story::Verdict;
+use super::tests::{passes, seeds_or};
+use super::users::Limit;
+
+/// Each line has a rule, and a seed whose plan fails without it.
+const RULE_PLANS: &str = include_str!("rule_plans/outages.txt");
+/// How many timings of a rule's plan are tried. A change of the code seldom does more than shift them.
+const TIMINGS: u64 = 100;
+
+fn run(plan: &OutagePlan, without: Option<String>, prints_traffic: bool) -> (Verdict, BTreeMap<Limit, u64>) {
+    let setup = Setup {
+        seed: plan.seed,
+        latency_max_ms: plan.latency_max_ms,
+        without,
+        prints_traffic,
+    };
+    let (sender, excuses) = channel();
+    let verdict = Runner::tell(setup, outage_story::tell(plan.clone(), sender));
+    (verdict, excuses.try_recv().unwrap_or_default())
+}
+
+fn check_seeds(seeds: Range<u64>) {
+    let trace = env::var("TRACE").ok().filter(|_| seeds.clone().count() == 1);
+    let results = side_by_side(seeds.clone().map(OutagePlan::draw), |plan| {
+        let without = env::var("WITHOUT").ok();
+        if let Some(trace) = &trace {
+            Runner::with_logs(|| run(&plan, without.clone(), trace != "logs").0);
+        }
+        let (verdict, excuses) = run(&plan, without, false);
+        assert!(
+            verdict.hits > 0 || !verdict.broken.is_empty(),
+            "{plan:?} has read nothing"
+        );
+        if !verdict.broken.is_empty() {
+            println!("{plan:?}\n{:#?}", verdict.broken);
+        }
+        (plan.seed, verdict.broken.keys().next().copied(), excuses)
+    });
+    let mut failed = Vec::new();
+    let mut excused = BTreeMap::<Limit, u64>::new();
+    for (seed, finding, excuses) in results {
+        failed.extend(finding.map(|finding| (seed, finding)));
+        for (limit, count) in excuses {
+            *excused.entry(limit).or_default() += count;
+        }
+    }
+    println!(
+        "seeds {seeds:?} with outages: {} failed {failed:?}, excused harms {excused:?}",
+        failed.len()
+    );
+    assert!(passes(seeds.count(), failed.iter().map(|(_, finding)| *finding)));
+}
+
+#[test]
+fn a_short_outage_of_one_member_costs_no_session_lock_or_counter() {
+    check_seeds(seeds_or(0..1));
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn forty_more_seeds_of_outages_keep_the_promises() {
+    check_seeds(seeds_or(1..41));
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn the_plan_of_each_rule_for_outages_fails_without_it() {
+    let lines = RULE_PLANS.lines().filter(|line| !line.starts_with('#'));
+    let unnoticed = side_by_side(lines, |line| {
+        let (rule, seed) = line.split_once(' ').expect("a rule and a seed");
+        let plan = OutagePlan::draw(seed.parse().expect("a seed"));
+        let needs_rule = |timing| {
+            let plan = OutagePlan {
+                seed: plan.seed + timing,
+                ..plan.clone()
+            };
+            let is_broken = |without| !run(&plan, without, false).0.broken.is_empty();
+            is_broken(Some(rule.to_owned())) && !is_broken(None)
+        };
+        (!(0..TIMINGS).any(needs_rule)).then_some(rule)
+    });
+    let unnoticed = Vec::from_iter(unnoticed.into_iter().flatten());
+    assert!(
+        unnoticed.is_empty(),
+        "{unnoticed:?} need other seeds: `WITHOUT=RULE` finds some"
+    );
+}
