@@ -40,6 +40,12 @@ fn the_model_of_writes_is_as_expected() {
 
 #[test]
 #[ignore = "needs rustc"]
+fn the_model_of_outages_is_as_expected() {
+    explore("outages", "2");
+}
+
+#[test]
+#[ignore = "needs rustc"]
 fn the_model_of_marker_copies_is_as_expected() {
     explore("marker_copies", "3");
 }
