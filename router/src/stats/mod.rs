@@ -306,7 +306,10 @@ const fn result_of_error(error: UpstreamError) -> &'static str {
         UpstreamError::Late | UpstreamError::Shed | UpstreamError::Skipped | UpstreamError::Overtaken => {
             "deadline_exceeded"
         }
-        UpstreamError::Closed | UpstreamError::Protocol | UpstreamError::Refused => "remote_error",
+        UpstreamError::Closed
+        | UpstreamError::Protocol
+        | UpstreamError::Refused
+        | UpstreamError::Rejected => "remote_error",
         _ => error.name(),
     }
 }

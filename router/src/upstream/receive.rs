@@ -360,7 +360,7 @@ impl ServerConnection {
                 UpstreamError::Timeout
             }
             Op::Delete => UpstreamError::Refused,
-            _ => UpstreamError::Protocol,
+            _ => UpstreamError::Rejected,
         };
         self.failures.push(entry.tag, &self.refused_key, error);
     }

@@ -28,7 +28,7 @@ pub(crate) enum UpstreamError {
     Timeout,
     /// The connection closed before the reply. The request may have been executed.
     Closed,
-    /// The server sent an invalid reply, or an error that the request has not caused. The request may have been executed.
+    /// The server sent an invalid reply. The request may have been executed.
     Protocol,
     /// The server replied to a delete with an error, so it may still have the item.
     Refused,
@@ -40,6 +40,8 @@ pub(crate) enum UpstreamError {
     Overtaken,
     /// The server is a router that would send the request back. It counts as [`Self::Removed`].
     Circle,
+    /// The server replied with an error that the request has not caused. It counts as [`Self::Protocol`].
+    Rejected,
 }
 
 impl UpstreamError {
@@ -73,7 +75,12 @@ impl UpstreamError {
             | Self::Skipped
             | Self::Circle
             | Self::Overtaken => false,
-            Self::NotSpooled | Self::Timeout | Self::Closed | Self::Protocol | Self::Refused => true,
+            Self::NotSpooled
+            | Self::Timeout
+            | Self::Closed
+            | Self::Protocol
+            | Self::Refused
+            | Self::Rejected => true,
         }
     }
 
@@ -88,6 +95,7 @@ impl UpstreamError {
             | Self::Closed
             | Self::Protocol
             | Self::Refused
+            | Self::Rejected
             | Self::Shed
             | Self::Skipped
             | Self::Overtaken => true,
@@ -102,6 +110,7 @@ impl UpstreamError {
         match self {
             Self::Shed | Self::Skipped | Self::Overtaken => Self::Late as usize,
             Self::Circle => Self::Removed as usize,
+            Self::Rejected => Self::Protocol as usize,
             _ => self as usize,
         }
     }
@@ -119,7 +128,7 @@ impl UpstreamError {
             Self::NotSpooled => "not_spooled",
             Self::Timeout => "timeout",
             Self::Closed => "closed",
-            Self::Protocol => "protocol",
+            Self::Protocol | Self::Rejected => "protocol",
             Self::Refused => "refused",
         }
     }
@@ -146,6 +155,7 @@ impl UpstreamError {
             Self::Timeout => b"SERVER_ERROR Reply timeout\r\n",
             Self::Closed => b"SERVER_ERROR connection error: closed by the server\r\n",
             Self::Protocol => b"SERVER_ERROR Malformed reply from the server\r\n",
+            Self::Rejected => b"SERVER_ERROR The server replied with an error\r\n",
             Self::Refused => b"SERVER_ERROR The server refused the delete, which is tried again later\r\n",
         }
     }

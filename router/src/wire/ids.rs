@@ -24,7 +24,7 @@ pub(crate) type CallId = Id<CallTag>;
 pub(crate) type ServerId = Id<ServerTag>;
 
 /// The recipient of a reply.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReplyTo {
     /// A slot in a text protocol client's reply queue.
     Client { id: ClientId, seq: u32 },

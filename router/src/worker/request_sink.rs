@@ -550,6 +550,11 @@ impl Core {
                     }
                     let gets = upstream.destination.get_errors;
                     let done = if is_missed {
+                        if kind == Kind::ClientError {
+                            self.sessions
+                                .error_texts
+                                .keep(self.calls.origin(entry.tag.to), body);
+                        }
                         upstream.fail_refused(entry, kind);
                         upstream.one_reply_done()
                     } else if upstream.has_watched_keys() {

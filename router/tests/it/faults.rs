@@ -322,3 +322,39 @@ fn a_new_router_that_finds_nothing_asks_for_many_keys_at_a_time() {
     // The lines of a portion have 16 keys each, and are sent together.
     assert!((1..=20).contains(&gets), "{gets} requests");
 }
+
+#[test]
+fn a_client_gets_the_servers_client_error_and_the_key_keeps_its_pending_delete() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    const REFUSAL: &str = "CLIENT_ERROR not now";
+    // It refuses all writes of the key `k`, and keeps an old value.
+    let server = fake_server(|stream| {
+        std::thread::spawn(move || {
+            for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                let reply = match Vec::from_iter(line.split(' '))[..] {
+                    ["new"] => continue,
+                    ["get", "k"] => "VALUE k 0 3\r\nold\r\nEND",
+                    [_, "k", ..] => REFUSAL,
+                    ["version"] => "VERSION 1.6.45",
+                    ["get", ..] => "END",
+                    _ => "ERROR",
+                };
+                let _ = (&stream).write_all(format!("{reply}\r\n").as_bytes());
+            }
+        });
+    });
+    for write in [
+        "set k 0 0 3\r\nnew",
+        "append k 0 0 3\r\nnew",
+        "ms k 3\r\nnew",
+        "delete k",
+    ] {
+        let router = router(&["--sharded", &server.to_string()]);
+        let mut client = Client::of(router.addr());
+        eventually("the old value", || {
+            client.get("k").ok_or_else(|| "a miss".to_owned())
+        });
+        assert_eq!(client.ask(write), REFUSAL, "{write}");
+        assert_eq!(client.get("k"), None, "{write}");
+    }
+}

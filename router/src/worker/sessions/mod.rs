@@ -6,6 +6,7 @@
 pub(crate) mod allowance;
 pub(crate) mod binary;
 pub(crate) mod dropped;
+pub(crate) mod error_texts;
 pub(crate) mod flow;
 pub(crate) mod follower;
 mod keeping;
@@ -73,6 +74,7 @@ pub(crate) struct Sessions {
     /// The opaque (`O`) and key (`k`) flags of each unanswered meta write. The router must echo them if it answers
     /// itself.
     echoes: ahash::AHashMap<(ClientId, u32), Vec<u8>>,
+    pub error_texts: error_texts::ErrorTexts,
     /// For each unanswered `incr` that stands for several, the deltas of all but the first.
     pub increments: ahash::AHashMap<(ClientId, u32), Vec<u64>>,
 }
@@ -102,6 +104,7 @@ impl Sessions {
             tally,
             keeps: invalidations.survive().then(keeps),
             echoes: ahash::AHashMap::new(),
+            error_texts: error_texts::ErrorTexts::default(),
             increments: ahash::AHashMap::new(),
         }
     }
@@ -396,8 +399,10 @@ impl Sessions {
                 }
             });
         } else {
-            self.answer((id, seq), error.line().len(), Got::Other, |out| {
-                out.extend_from_slice(error.line());
+            let text = self.error_texts.take(target.to, error);
+            let line = text.as_deref().unwrap_or(error.line());
+            self.answer((id, seq), line.len(), Got::Other, |out| {
+                out.extend_from_slice(line);
             });
         }
     }
@@ -417,6 +422,7 @@ impl Sessions {
             return;
         };
         let mut len_bytes = 0;
+        let mut text = None;
         match reply {
             ReplyRef::Encoded { kind, bytes, .. } => {
                 count(&self.counters, target.op, kind);
@@ -427,11 +433,16 @@ impl Sessions {
                 if reply::reads(awaited.tag) && gets == FailureReply::Miss {
                     self.counters.masked_get_errors.add(1);
                     self.counters.get_misses.add(1);
+                } else {
+                    text = self.error_texts.take(target.to, error);
                 }
             }
         }
+        let shown = text
+            .as_deref()
+            .map_or(reply, |line| ReplyRef::encoded(Kind::ClientError, line));
         self.answer((awaited.client, awaited.seq), len_bytes, reply.into(), |out| {
-            reply::answer(out, &awaited, reply);
+            reply::answer(out, &awaited, shown);
         });
     }
 

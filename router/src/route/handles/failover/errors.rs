@@ -36,7 +36,10 @@ impl FailoverError {
             Self::ConnectTimeout => error == UpstreamError::Connect,
             Self::Timeout => matches!(error, UpstreamError::Timeout | UpstreamError::Late),
             Self::Busy => error == UpstreamError::Busy,
-            Self::RemoteError => matches!(error, UpstreamError::Protocol | UpstreamError::Refused),
+            Self::RemoteError => matches!(
+                error,
+                UpstreamError::Protocol | UpstreamError::Refused | UpstreamError::Rejected
+            ),
             Self::LocalError => matches!(error, UpstreamError::Removed | UpstreamError::Circle),
             Self::Shutdown | Self::TryAgain => false,
             Self::DeadlineExceeded => error == UpstreamError::Late,
