@@ -185,5 +185,7 @@ fn later(why: &str) -> Refusal {
 
 async fn in_time<T>(work: impl Future<Output = T>) -> Result<T, Refusal> {
     let done = tokio::time::timeout(TIMEOUT, work).await;
-    done.map_err(|_elapsed| later("a server has not deleted its keys yet: send the changes again"))
+    done.map_err(|_elapsed| {
+        later("a server has not deleted its keys yet, and the deletes are not saved: send the changes again")
+    })
 }

@@ -12,7 +12,7 @@ const KEYS: usize = 100;
 struct Following {
     router: router::embedded::Handle,
     admin: SocketAddr,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Following {
@@ -34,7 +34,7 @@ impl Following {
         Self {
             admin: router.admin_addr().expect("an admin address"),
             router,
-            _directory: directory,
+            directory,
         }
     }
 
@@ -116,4 +116,17 @@ fn a_refused_delete_counts_as_done_only_if_it_is_saved_as_pending() {
     assert_eq!(status, 503);
     assert!(metric(following.admin, "router_database_deletes_total") < 1.0);
     assert!(metric(following.admin, "router_database_deletes_failed_total") > 1.0);
+}
+
+#[test]
+#[ignore = "waits until the request times out"]
+fn a_delete_that_cannot_be_saved_fails_the_request() {
+    let following = Following::start(fake_server(drop), &json!("PoolRoute|A"));
+    // Not even root can write below a file.
+    let state = following.directory.path().join("state");
+    std::fs::rename(&state, state.with_extension("away")).expect("renamed");
+    std::fs::write(&state, "").expect("written");
+    let changes = deleted_rows(0..1).to_string();
+    let (status, why) = http(following.admin, "POST", "/changes", &changes);
+    assert_eq!(status, 503, "{why}");
 }

@@ -780,6 +780,9 @@ impl LedgerState {
     }
 
     fn add_waiter(&mut self, waiter: Waiter) {
+        if self.has_failed_to_save(&waiter) {
+            return waiter.ack.finish(AckOutcome::Refused);
+        }
         if self.is_served(&waiter, clock::now()) {
             return waiter.ack.finish(self.success);
         }
@@ -811,6 +814,15 @@ impl LedgerState {
         let standing = self.standing.as_ref()?;
         let holds = standing.known_until.is_some_and(|until| now < until);
         Some(if holds { standing.known } else { 0 })
+    }
+
+    /// Whether the disk write that a new waiter needs has failed already, so that [`Self::refuse`] has missed it.
+    fn has_failed_to_save(&self, waiter: &Waiter) -> bool {
+        let is_pending = |need: &Need| !self.accounts[need.account].is_settled(need.sequence, need.id);
+        waiter.on_disk_error == OnDiskError::Fail
+            && waiter.batch <= self.journal.written
+            && self.journal.error.is_some()
+            && waiter.needs.iter().any(is_pending)
     }
 
     fn is_served(&self, waiter: &Waiter, now: Instant) -> bool {
