@@ -97,7 +97,11 @@ impl Keeper<'_> {
             self.offer_to_lead(of_disk.as_ref());
             problems.extend(of_disk);
             log_new(&problems, &self.membership.own().problems);
-            (self.membership.presence).send_modify(|own| own.member.problems = problems);
+            let has_earlier_release = self.membership.has_earlier_release();
+            self.membership.presence.send_modify(|own| {
+                own.member.problems = problems;
+                own.member.has_earlier_release = has_earlier_release;
+            });
             sleep(pause).await;
         }
     }

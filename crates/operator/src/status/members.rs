@@ -137,6 +137,9 @@ pub(super) fn consequences(cluster: &Overview, server: &Server) -> Option<String
 fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
     let servers = cluster.pools.iter().map(|pool| pool.servers.len()).sum::<usize>();
     let first = match has_role(cluster, server) {
+        true if members(cluster).any(|member| member.has_earlier_release) => {
+            "run `hearth promote` on another machine, because none takes over while a member runs 0.4.0. Then run"
+        }
         true if 2 * down(cluster).count() < servers => {
             "wait until another machine has taken over, which takes about 15 s, or run `hearth promote` there. Then run"
         }
@@ -269,6 +272,24 @@ mod tests {
                 (is_running, !is_running),
                 "{found:?}"
             );
+        }
+    }
+
+    #[test]
+    fn no_takeover_is_promised_while_a_member_runs_an_earlier_release() {
+        for has_earlier_release in [false, true] {
+            let mut cluster = cluster(3);
+            cluster["pools"][0]["servers"][1]["error"] = json!("timed out");
+            cluster["routers"][1] = json!({"name": "web2:9311", "contact": "lost"});
+            for place in [0, 2] {
+                cluster["routers"][place]["report"]["change"]["cluster"] =
+                    json!({"coordinator": {"address": "10.0.0.2:9311"}});
+            }
+            cluster["routers"][2]["report"]["member"]["has_earlier_release"] = json!(has_earlier_release);
+            let found = problems(&from_value(cluster).unwrap());
+            let advises = |words| found.iter().any(|problem| problem.cure.contains(words));
+            assert!(advises("hearth promote"), "{found:?}");
+            assert_eq!(advises("wait until"), !has_earlier_release, "{found:?}");
         }
     }
 
