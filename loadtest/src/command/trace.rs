@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::number::{bytes, count, percent, seconds};
 use crate::program;
 use crate::quantity;
-use crate::workload::trace::{HEADER, Op, Row, Trace, write_row};
+use crate::workload::trace::{HEADER, Line, Op, Row, Trace, write_row};
 
 /// Cache sizes for which the hit rate is printed, as fractions of the distinct keys.
 const SIZES: [f64; 6] = [0.01, 0.05, 0.1, 0.25, 0.5, 1.0];
@@ -68,7 +68,12 @@ pub fn main(args: &TraceArgs) -> Exit {
     {
         return exit;
     }
-    let (trace, missed) = match Trace::open_observed(Path::new(&source.file), limit, &mut |_| {}) {
+    let mut observe = |line: Line<'_>| {
+        if let Line::Columns(columns) = line {
+            eprintln!("{}: {columns}", source.file);
+        }
+    };
+    let (trace, missed) = match Trace::open_observed(Path::new(&source.file), limit, &mut observe) {
         Ok(read) => read,
         Err(error) => {
             eprintln!("{}: {error}", program::name());

@@ -1,6 +1,7 @@
 //! Reads a trace file together with what `record` adds to it: the servers, and the result of each request.
 
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use super::about::About;
 use super::replicas::{Layout, Replicas};
@@ -58,15 +59,29 @@ fn fits_its_share(trace: &Trace, about: &About) -> bool {
     about.keep >= 1.0 || is_read.iter().filter(|is_read| **is_read).count() as f64 <= 10.0 * expected + 100.0
 }
 
+/// Prints a line unless it was also the last one, because a command reads its trace once for each run.
+fn print_once(line: String) {
+    static LAST: Mutex<String> = Mutex::new(String::new());
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if *last != line {
+        eprintln!("{line}");
+        *last = line;
+    }
+}
+
 impl Recorded {
     /// Reads up to `limit` requests.
     pub(crate) fn open(file: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
         let (mut comments, mut columns, mut seen) = (HEADER.to_owned(), None, Vec::new());
         let text = |field: &[u8]| String::from_utf8_lossy(field.trim_ascii()).to_lowercase();
+        let mut is_own_format = false;
         let mut observe = |line: Line<'_>| match line {
             Line::Heading(names) => {
                 let column = |name: &str| names.iter().position(|field| text(field) == name);
                 columns = column("status").map(|status| (status, column("group")));
+                is_own_format = names
+                    .iter()
+                    .all(|name| HEADER.trim_end().split(',').any(|own| own == text(name)));
             }
             Line::Comment(comment) if comments.len() < COMMENT_BYTES_MAX => {
                 comments += &format!("{}\n", String::from_utf8_lossy(comment));
@@ -76,6 +91,12 @@ impl Recorded {
                 let group = group.map_or(Some(&b"0"[..]), |group| row.get(group))?;
                 Seen::read(&format!("{},{}", text(row.get(status)?), text(group)))
             })),
+            Line::Columns(_) if is_own_format => {}
+            Line::Columns(columns) => print_once(format!("{}: {columns}", file.display())),
+            Line::Sorted(order) if order.len() == seen.len() => {
+                seen = order.iter().map(|position| seen[*position as usize]).collect();
+            }
+            Line::Sorted(_) => {}
         };
         let (trace, missed) = Trace::open_observed(file, limit, &mut observe)?;
         let wrong = |why: String| TraceError::File {
@@ -114,8 +135,16 @@ impl Recorded {
 
 #[cfg(test)]
 mod tests {
-    use super::{About, HEADER, Recorded};
+    use super::{About, Found, HEADER, Recorded};
     use crate::record::about::Server;
+
+    #[test]
+    fn each_request_keeps_its_result_when_the_rows_are_sorted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{HEADER}2,a,50,get,,hit,0\n1,b,50,get,,miss,0\n")).unwrap();
+        let seen = Recorded::open(file.path(), None).unwrap().seen;
+        assert!(seen.iter().map(|seen| seen.found).eq([Found::Miss, Found::Hit]));
+    }
 
     #[test]
     fn a_share_of_the_keys_that_the_rows_contradict_is_refused() {

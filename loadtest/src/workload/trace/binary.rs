@@ -228,7 +228,7 @@ pub(super) fn read<R: BufRead>(
             ttl: ttl.filter(|ttl| *ttl > 0 || op == Op::Set),
         };
         requests
-            .push(&request, 1, number)
+            .push(&request, 1)
             .map_err(|what| Problem::Row { line: number, what })?;
     }
     Ok(None)

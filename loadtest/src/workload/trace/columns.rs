@@ -10,10 +10,14 @@
 
 use service::nearest;
 
+use super::date::DAY_SECONDS;
+
 /// The meaning of a trace column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Column {
     Time,
+    /// The day of a time that has none.
+    Date,
     Key,
     /// The size of key and value together.
     Size,
@@ -25,7 +29,20 @@ pub(super) enum Column {
 }
 
 impl Column {
-    pub(super) const COUNT: usize = 7;
+    pub(super) const COUNT: usize = 8;
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Time => "time",
+            Self::Date => "date",
+            Self::Key => "key",
+            Self::Size => "size",
+            Self::ValueSize => "value size",
+            Self::Op => "command",
+            Self::Ttl => "TTL",
+            Self::Times => "repeat count",
+        }
+    }
 }
 
 /// Normalized column names and their meaning. `None` marks a known column that is ignored.
@@ -74,24 +91,31 @@ const NAMES: [(&str, Option<Column>); 42] = [
     ("id", None),
 ];
 
-/// What log tools and databases call their time column, the likeliest first. An export can have several of them, so
-/// one counts only if the heading has no time of [`NAMES`].
-const LOG_TIMES: [&str; 14] = [
-    "@timestamp",
-    "_time",
-    "__time",
-    "_timestamp",
-    "ts",
-    "datetime",
-    "date_time",
-    "event_time",
-    "log_time",
-    "timegenerated",
-    "time_iso8601",
-    "logged_at",
-    "created_at",
-    "date",
+/// What log tools and applications call these columns, the likeliest first and without `_`. An export can have several
+/// of them, so one counts only if the heading has no such column of [`NAMES`].
+const OTHER_NAMES: [(Column, &str); 6] = [
+    (
+        Column::Time,
+        "@timestamp time timestamp ts datetime eventtime logtime timegenerated timeiso8601 loggedat createdat date \
+         timelocal timestampms timestampus timestampns timems timeus timens tsms unixtime epoch epochms msec \
+         timedays seconds",
+    ),
+    (Column::Date, "date day"),
+    (Column::Key, "cachekey memcachedkey itemkey keyname objectid"),
+    (Column::ValueSize, "valuesize valuebytes valuelen valuelength"),
+    (
+        Column::Size,
+        "sizebytes itemsize objectsize bytes length len bodybytessent",
+    ),
+    (Column::Ttl, "ttlseconds ttlsec ttls expiresin"),
 ];
+
+/// Names of a column that may hold commands, or anything else, such as `POST`. Its values decide.
+const MAYBE_COMMANDS: &str =
+    "cmd optype opcode action verb method requestmethod requesttype type event eventtype";
+
+/// The most ignored columns that are named to the user.
+const IGNORED_SHOWN_MAX: usize = 20;
 
 /// Only names of up to this length, in the first columns, are taken for misspellings. The search is slow.
 const NAME_LEN_MAX: usize = 32;
@@ -118,18 +142,46 @@ pub(super) struct Columns {
     pub(super) count: usize,
     /// The time column's name as written in the header, for error messages.
     pub(super) time_name: String,
-    /// Seconds per unit of the time column.
-    pub(super) time_unit: f64,
+    /// Seconds per unit of the time column, if its name says that.
+    pub(super) time_unit: Option<f64>,
     /// Whether this is our own format, where a TTL of 0 on a get means that its fill never expires.
     pub(super) is_ours: bool,
     by_position: Vec<Option<Column>>,
+    /// The names as written in the header, if there is one.
+    written: Vec<String>,
 }
 
 /// Normalizes a column name for lookup in [`NAMES`]. For example, `Size (bytes)` becomes `size`.
 fn plain(name: &str) -> String {
-    let name = name.trim().trim_start_matches('#').trim();
+    let name = name.trim().trim_start_matches(['#', '\u{feff}']).trim();
     let name = name.split(['(', '[']).next().unwrap_or_default().trim();
     name.to_lowercase().replace([' ', '-', '.'], "_")
+}
+
+/// The position of the first name of `list` that the heading has, then that of the second, and so on.
+fn positions_of<'a>(list: &'a str, names: &'a [String]) -> impl Iterator<Item = usize> + 'a {
+    let has_letters =
+        |name: &str, letters: &str| name.chars().filter(|letter| *letter != '_').eq(letters.chars());
+    list.split_whitespace()
+        .filter_map(move |letters| names.iter().position(|name| has_letters(name, letters)))
+}
+
+/// The seconds per unit that the name of a time column states, as `time_ms` and `Time (days)` do.
+fn time_unit(written: &str) -> Option<f64> {
+    let name = written.to_lowercase();
+    let last_word = name
+        .split(|letter: char| !letter.is_alphabetic())
+        .rfind(|word| !word.is_empty())?;
+    let stems = ["timestamp", "time", "epoch", "ts"];
+    let unit = stems.into_iter().find_map(|stem| last_word.strip_prefix(stem));
+    match unit.unwrap_or(last_word) {
+        "days" => Some(DAY_SECONDS),
+        "s" | "sec" | "secs" | "seconds" => Some(1.0),
+        "ms" | "millis" | "milliseconds" => Some(1e-3),
+        "us" | "µs" | "micros" | "microseconds" => Some(1e-6),
+        "ns" | "nanos" | "nanoseconds" => Some(1e-9),
+        _ => None,
+    }
 }
 
 /// Whether `short` is `long` with one letter removed. Names under three letters are excluded, because they
@@ -160,9 +212,10 @@ impl Columns {
         Self {
             count: columns.len(),
             time_name: "the time".to_owned(),
-            time_unit: 1.0,
+            time_unit: Some(1.0),
             is_ours: false,
             by_position: columns.to_vec(),
+            written: Vec::new(),
         }
     }
 
@@ -181,20 +234,17 @@ impl Columns {
                 .find(|(known, _)| *known == name)
                 .map(|(_, column)| *column)
         };
-        let has_time = names.iter().any(|name| listed(name) == Some(Some(Column::Time)));
-        let log_time = LOG_TIMES
-            .into_iter()
-            .find(|time| !has_time && names.iter().any(|name| name == time));
-        let known = |name: &str| listed(name).or((log_time == Some(name)).then_some(Some(Column::Time)));
         let mut columns = Self {
             count,
-            time_name: "time_s".to_owned(),
-            time_unit: 1.0,
             is_ours: names.iter().any(|name| name == "time_s"),
-            by_position: Vec::with_capacity(count),
+            written: fields[..count]
+                .iter()
+                .map(|name| name.trim().to_owned())
+                .collect(),
+            ..Self::default()
         };
         for (name, written) in names.iter().zip(fields) {
-            let column = match known(name).flatten() {
+            let column = match listed(name).flatten() {
                 Some(Column::Size) if value_only => Some(Column::ValueSize),
                 // Disk traces have their own operation codes. Ignore them and treat every row as a get.
                 Some(Column::Op) if names.iter().any(|name| name == "lbn") => None,
@@ -206,30 +256,30 @@ impl Columns {
                     super::clip(written)
                 ));
             }
-            if column == Some(Column::Time) {
-                columns.time_name = written.trim().to_owned();
-                columns.time_unit = match written.to_lowercase() {
-                    name if name.contains("ms") => 1e-3,
-                    name if name.contains("us") || name.contains("µs") => 1e-6,
-                    _ => 1.0,
-                };
-            }
             columns.by_position.push(column);
         }
+        for (column, list) in OTHER_NAMES {
+            let found = positions_of(list, names).find(|position| columns.at(*position).is_none());
+            if let Some(position) = found.filter(|_| columns.lacks(column)) {
+                columns.by_position[position] = Some(column);
+            }
+        }
+        if let Some(position) = columns.position(Column::Time) {
+            columns.time_name = super::clip(&columns.written[position]);
+            columns.time_unit = time_unit(&columns.time_name);
+        }
+        let maybe_commands = columns.maybe_commands();
         // Ignore an unknown column, unless it looks like a misspelling of a missing one.
-        for (name, written) in names.iter().zip(fields).take(EXAMINED_MAX) {
-            if name.is_empty() || name.len() > NAME_LEN_MAX || known(name).is_some() {
+        for (position, (name, written)) in names.iter().zip(fields).enumerate().take(EXAMINED_MAX) {
+            let is_known = listed(name).is_some()
+                || columns.at(position).is_some()
+                || maybe_commands.contains(&position);
+            if name.is_empty() || name.len() > NAME_LEN_MAX || is_known {
                 continue;
             }
-            let is_missing = |column: &Column| match column {
-                Column::Size | Column::ValueSize => {
-                    !columns.has(Column::Size) && !columns.has(Column::ValueSize)
-                }
-                column => !columns.has(*column),
-            };
             let missing = NAMES
                 .iter()
-                .filter(|(_, column)| column.as_ref().is_some_and(is_missing))
+                .filter(|(_, column)| column.is_some_and(|column| columns.lacks(column)))
                 .map(|(name, _)| *name);
             let is_near = |known: &&str| lacks_a_letter(name, known) || lacks_a_letter(known, name);
             if let Some(near) = missing.clone().find(is_near).or_else(|| nearest(name, missing)) {
@@ -241,7 +291,7 @@ impl Columns {
         }
         let missing = match () {
             () if !columns.has(Column::Key) => "key",
-            () if !columns.has(Column::Size) && !columns.has(Column::ValueSize) => "size",
+            () if columns.lacks(Column::Size) => "size",
             // Meta's first format has no timestamps, so it needs no time column.
             () if !columns.has(Column::Time) && !columns.has(Column::Times) => "time_s",
             () => return Ok(columns),
@@ -261,5 +311,58 @@ impl Columns {
 
     pub(super) fn has(&self, column: Column) -> bool {
         self.by_position.contains(&Some(column))
+    }
+
+    /// Whether no column has this meaning. Either kind of size is enough.
+    fn lacks(&self, column: Column) -> bool {
+        match column {
+            Column::Size | Column::ValueSize => !self.has(Column::Size) && !self.has(Column::ValueSize),
+            column => !self.has(column),
+        }
+    }
+
+    /// The positions of the columns that may hold the commands, the likeliest first.
+    pub(super) fn maybe_commands(&self) -> Vec<usize> {
+        if self.has(Column::Op) {
+            return Vec::new();
+        }
+        let names = Vec::from_iter(self.written.iter().map(|name| plain(name)));
+        positions_of(MAYBE_COMMANDS, &names).collect()
+    }
+
+    /// Changes the meaning of a column, because its values have shown more than its name.
+    pub(super) fn assign(&mut self, position: usize, column: Option<Column>) {
+        self.by_position[position] = column;
+    }
+
+    pub(super) fn name_at(&self, position: usize) -> String {
+        super::clip(&self.written[position])
+    }
+
+    /// Says which column is taken for what, and which are ignored. `None` without a header.
+    pub(super) fn describe(&self) -> Option<String> {
+        let (mut taken, mut ignored) = (Vec::new(), Vec::new());
+        for position in (0..self.written.len()).filter(|position| !self.written[*position].is_empty()) {
+            let name = self.name_at(position);
+            match self.at(position) {
+                Some(column) => taken.push(format!("{} from {name:?}", column.name())),
+                None => ignored.push(format!("{name:?}")),
+            }
+        }
+        if taken.is_empty() {
+            return None;
+        }
+        let mut text = format!("reads {}.", taken.join(", "));
+        if ignored.len() > IGNORED_SHOWN_MAX {
+            let more = ignored.split_off(IGNORED_SHOWN_MAX).len();
+            ignored.push(format!("and {more} more"));
+        }
+        if !ignored.is_empty() {
+            text += &format!(" Ignores {}.", ignored.join(", "));
+        }
+        if !self.has(Column::Op) {
+            text += " No column has commands, so each row is a get.";
+        }
+        Some(text)
     }
 }

@@ -1,15 +1,115 @@
-//! Reads the dates with which log tools and databases export times.
+//! Reads the dates with which log tools, databases, web servers and spreadsheets export times.
 
 const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
+const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+pub(super) const DAY_SECONDS: f64 = 86_400.0;
 
-/// The Unix time of a date as RFC 3339 or SQL writes it, or as Kibana does: `Nov 30, 2026 @ 09:00:00.250`.
-pub(super) fn unix_seconds(text: &str) -> Option<f64> {
-    let ([year, month, day], rest) = in_digits(text).or_else(|| in_words(text))?;
-    let zone_at = rest.find(|letter: char| !letter.is_ascii_digit() && !":.,".contains(letter));
-    let (clock, zone) = rest.split_at(zone_at.unwrap_or(rest.len()));
-    Some(f64::from(days(year, month, day)?) * 86_400.0 + time_of_day(clock)? - offset_seconds(zone.trim())?)
+/// Why a text has no time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DateError {
+    NoDate,
+    /// The trace has several dates such as `01/02/2026`, and none has shown yet whether the day comes first.
+    Ambiguous,
+}
+
+/// The days since 1970 of a date such as `01/02/2026`, in each order that the calendar allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Readings {
+    day_first: Option<i32>,
+    month_first: Option<i32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Order {
+    DayFirst,
+    MonthFirst,
+}
+
+impl Readings {
+    fn only_order(self) -> Option<Order> {
+        match (self.day_first, self.month_first) {
+            (Some(_), None) => Some(Order::DayFirst),
+            (None, Some(_)) => Some(Order::MonthFirst),
+            _ => None,
+        }
+    }
+
+    const fn in_order(self, order: Order) -> Option<i32> {
+        match order {
+            Order::DayFirst => self.day_first,
+            Order::MonthFirst => self.month_first,
+        }
+    }
+}
+
+enum Day {
+    Since1970(i32),
+    InSomeOrder(Readings),
+}
+
+/// Reads the dates of one trace. A replay needs only the differences of times, so the order of day and month matters
+/// only once there is a second date.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Dates {
+    order: Option<Order>,
+    /// The first date, if it was read month first only because the order was unknown.
+    assumed: Option<Readings>,
+}
+
+impl Dates {
+    /// Notes the order of day and month, if this date shows it.
+    pub(super) fn learn(&mut self, text: &str) {
+        if let Some((Day::InSomeOrder(readings), _)) = parse(text) {
+            self.order = self.order.or(readings.only_order());
+        }
+    }
+
+    pub(super) fn seconds(&mut self, text: &str) -> Result<f64, DateError> {
+        let (day, seconds) = parse(text).ok_or(DateError::NoDate)?;
+        let days = match day {
+            Day::Since1970(days) => days,
+            Day::InSomeOrder(readings) => self.days(readings)?,
+        };
+        Ok(f64::from(days) * DAY_SECONDS + seconds)
+    }
+
+    fn days(&mut self, readings: Readings) -> Result<i32, DateError> {
+        self.order = self.order.or(readings.only_order());
+        let order = match self.order {
+            Some(order) => order,
+            None if *self.assumed.get_or_insert(readings) == readings => Order::MonthFirst,
+            None => return Err(DateError::Ambiguous),
+        };
+        // Earlier rows have got the assumed date, so this one keeps its distance from that.
+        let error_days = |first: Readings| Some(first.month_first? - first.in_order(order)?);
+        let days = readings.in_order(order).ok_or(DateError::NoDate)?;
+        Ok(days + self.assumed.and_then(error_days).unwrap_or(0))
+    }
+}
+
+pub(super) fn is_date(text: &str) -> bool {
+    parse(text).is_some()
+}
+
+/// Whether the text is a time of day without a date.
+pub(super) fn is_clock(text: &str) -> bool {
+    clock_seconds(text).is_some()
+}
+
+/// Returns the day, and the seconds since its start in UTC.
+fn parse(text: &str) -> Option<(Day, f64)> {
+    let text = text.trim_start_matches('[').trim_end_matches(']');
+    let (before, after) = text.split_once(':')?;
+    let date = before.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    // nginx and Apache put a colon behind the year.
+    let (date, clock) = match before.len() - date.len() {
+        4 => (before, after),
+        _ => (date, &text[date.len()..]),
+    };
+    let date = date.trim_end_matches([' ', 'T', 't', '@', ',']);
+    Some((day(date)?, clock_seconds(clock)?))
 }
 
 fn number(text: &str, most: i32) -> Option<i32> {
@@ -17,20 +117,70 @@ fn number(text: &str, most: i32) -> Option<i32> {
     text.parse().ok().filter(|number| is_plain && *number <= most)
 }
 
-/// The year, month and day, and the text after them.
-fn in_digits(text: &str) -> Option<([i32; 3], &str)> {
-    let (date, rest) = text.split_once(['T', 't', ' '])?;
-    let (year, date) = date.split_once(['-', '/']).filter(|(year, _)| year.len() == 4)?;
-    let (month, day) = date.split_once(['-', '/'])?;
-    Some(([number(year, 9_999)?, number(month, 12)?, number(day, 31)?], rest))
+/// The place of an English name in `names`, counted from 1.
+fn named(word: &str, names: &[&str]) -> Option<i32> {
+    let start = word.get(..3)?;
+    let (place, _) = (1..)
+        .zip(names)
+        .find(|(_, name)| name.eq_ignore_ascii_case(start))?;
+    Some(place)
 }
 
-fn in_words(text: &str) -> Option<([i32; 3], &str)> {
-    let (date, rest) = text.split_once(" @ ")?;
-    let (name, date) = date.split_once(' ')?;
-    let (day, year) = date.split_once(", ")?;
-    let (month, _) = (1..).zip(MONTHS).find(|(_, known)| *known == name)?;
-    Some(([number(year, 9_999)?, month, number(day, 31)?], rest))
+fn day(date: &str) -> Option<Day> {
+    let words = date.split([' ', ',', '-', '/', '.']);
+    let mut words = words.filter(|word| !word.is_empty() && named(word, &WEEKDAYS).is_none());
+    let (Some(first), Some(second), Some(last), None) =
+        (words.next(), words.next(), words.next(), words.next())
+    else {
+        return None;
+    };
+    let month_in = |word: &str| named(word, &MONTHS);
+    if let Some(year) = number(first, 9_999).filter(|_| first.len() == 4) {
+        let month = number(second, 12).or_else(|| month_in(second))?;
+        return days(year, month, number(last, 31)?).map(Day::Since1970);
+    }
+    let year = match last.len() {
+        4 => number(last, 9_999)?,
+        // In `26-11-30`, the year may as well come first.
+        2 if !date.contains('-') || month_in(second).is_some() => 2_000 + number(last, 99)?,
+        _ => return None,
+    };
+    let on = |month: &str, day: &str| {
+        let month = number(month, 12).or_else(|| month_in(month))?;
+        days(year, month, number(day, 31)?)
+    };
+    let readings = Readings {
+        day_first: on(second, first),
+        month_first: on(first, second),
+    };
+    if month_in(first).is_some() {
+        readings.month_first.map(Day::Since1970)
+    } else if month_in(second).is_some() || date.contains('.') {
+        readings.day_first.map(Day::Since1970)
+    } else {
+        (readings.day_first.or(readings.month_first)).map(|_| Day::InSomeOrder(readings))
+    }
+}
+
+/// The seconds since midnight in UTC of a time such as `9:00:00.25 PM` or `09:00+01`.
+fn clock_seconds(text: &str) -> Option<f64> {
+    const HALF_DAY_SECONDS: f64 = DAY_SECONDS / 2.0;
+    let zone_at = text.find(|letter: char| !letter.is_ascii_digit() && !":.,".contains(letter));
+    let (clock, zone) = text.split_at(zone_at.unwrap_or(text.len()));
+    let seconds = time_of_day(clock)?;
+    let zone = zone.trim();
+    let (half, after_half) = zone.split_once(' ').unwrap_or((zone, ""));
+    let half_begins = if half.eq_ignore_ascii_case("am") {
+        0.0
+    } else if half.eq_ignore_ascii_case("pm") {
+        HALF_DAY_SECONDS
+    } else {
+        return Some(seconds - offset_seconds(zone)?);
+    };
+    if seconds >= HALF_DAY_SECONDS + 3_600.0 {
+        return None;
+    }
+    Some(half_begins + seconds % HALF_DAY_SECONDS - offset_seconds(after_half)?)
 }
 
 /// The days since 1970, or `None` if the calendar has no such day.
@@ -79,7 +229,33 @@ fn offset_seconds(zone: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::unix_seconds;
+    use super::{DAY_SECONDS, DateError, Dates};
+
+    fn unix_seconds(text: &str) -> Option<f64> {
+        Dates::default().seconds(text).ok()
+    }
+
+    #[test]
+    fn the_order_of_day_and_month_is_needed_only_for_a_second_date() {
+        for (first, second, days) in [
+            ("12/11/2026", "12/11/2026", Ok(0.0)),
+            ("12/11/2026", "13/11/2026", Ok(1.0)),
+            ("11/12/2026", "11/13/2026", Ok(1.0)),
+            ("30/11/2026", "01/12/2026", Ok(1.0)),
+            ("01.02.2026", "02.02.2026", Ok(1.0)),
+            ("01/02/2026", "02/02/2026", Err(DateError::Ambiguous)),
+            ("30/11/2026", "11/30/2026", Err(DateError::NoDate)),
+        ] {
+            let mut dates = Dates::default();
+            let start = dates.seconds(&format!("{first} 09:00")).unwrap();
+            let end = dates.seconds(&format!("{second} 09:00"));
+            assert_eq!(
+                end.map(|end| (end - start) / DAY_SECONDS),
+                days,
+                "{first}, {second}"
+            );
+        }
+    }
 
     #[test]
     fn each_spelling_of_a_moment_has_the_same_time() {
@@ -95,6 +271,14 @@ mod tests {
             "2024-02-29 10:00:00.25 +0100 CET",
             "2024/02/29 09:00:00.250",
             "Feb 29, 2024 @ 09:00:00.250",
+            "[29/Feb/2024:10:00:00.250 +0100]",
+            "Thu, 29 Feb 2024 09:00:00.250 GMT",
+            "February 29, 2024, 9:00:00.250 AM",
+            "2/29/2024 12:00:00.250 PM +03:00",
+            "2/29/24 12:00:00.250 am -09",
+            "29/02/2024 09:00:00.250",
+            "29.02.2024, 09:00:00,250",
+            "29-Feb-24 09:00:00.250",
         ] {
             assert_eq!(unix_seconds(text), Some(1_709_197_200.25), "{text}");
         }
@@ -107,9 +291,10 @@ mod tests {
             "2026-02-29 09:00:00",
             "2026-00-10 09:00:00",
             "2026-11-30 24:00:00",
-            "2026-11-30 09:00:00 PM",
+            "2026-11-30 13:00:00 PM",
             "2026-11-30T09:00:00+1é1",
-            "11/30/2026 09:00:00",
+            "13/30/2026 09:00:00",
+            "26-11-30 09:00:00",
             "2026-11-30",
             "12.5",
         ] {

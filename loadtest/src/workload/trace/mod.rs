@@ -1,5 +1,5 @@
 //! Reads traces to replay, plain or compressed. Text tables in our, Twitter's, Meta's and libCacheSim's
-//! formats are handled by `columns.rs`, and libCacheSim's binary formats by `binary.rs`.
+//! formats are handled by `table.rs`, JSON Lines by `json_lines.rs`, and libCacheSim's binary formats by `binary.rs`.
 //!
 //! Each request has a time (relative to the first request), a valid memcached key, a size, an operation and a
 //! TTL in seconds (0 means no expiry). The operation is `get`, `set`, `delete` or a related memcached
@@ -7,8 +7,10 @@
 
 mod archive;
 mod binary;
+mod cells;
 mod columns;
 mod date;
+mod json_lines;
 mod pipe;
 mod requests;
 mod rounds;
@@ -20,7 +22,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use self::requests::{Disorder, Requests};
+use self::requests::Requests;
 use super::keyspace::KeySpace;
 use crate::text::why;
 
@@ -86,6 +88,10 @@ pub(crate) enum Line<'a> {
     Heading(&'a csv::ByteRecord),
     Comment(&'a [u8]),
     Request(&'a csv::ByteRecord),
+    /// After the last line: which column was taken for what, as sentences for the user.
+    Columns(&'a str),
+    /// After the last line: the requests were sorted by time, and these are their positions in the file.
+    Sorted(&'a [u32]),
 }
 
 /// A whole trace in memory.
@@ -261,12 +267,13 @@ fn read_observed(
                     let is_plain = is_plain || pipe::is_pipe(Path::new(file));
                     table::read(text, is_plain, limit, &mut requests, observe)
                 }
-                None => Ok(()),
+                None => Ok(None),
             }
         });
     let file = file.to_owned();
     match done {
-        Ok(()) => {}
+        Ok(Some(columns)) => observe(Line::Columns(&columns)),
+        Ok(None) => {}
         Err(Problem::Row { line, what }) => return Err(TraceError::Row { file, line, what }),
         Err(Problem::File(why)) => return Err(TraceError::File { file, why }),
         Err(Problem::Empty) => return Err(TraceError::Empty { file }),
@@ -294,22 +301,10 @@ fn read_observed(
     if requests.len() == 0 {
         return Err(TraceError::Empty { file });
     }
-    let what = match requests.disorder() {
-        None => return Ok(requests.into_trace(&file)),
-        Some((Disorder::Reversed, line)) => (
-            line,
-            "the rows are in reverse order: this one is earlier than the one before it",
-        ),
-        Some((Disorder::Mixed, line)) => (
-            line,
-            "the rows are not in the order of their times; this one is earlier than the one before it",
-        ),
-    };
-    Err(TraceError::Row {
-        file,
-        line: what.0,
-        what: format!("{}. Sort them by time, the earliest first", what.1),
-    })
+    if let Some(order) = requests.sort() {
+        observe(Line::Sorted(&order));
+    }
+    Ok(requests.into_trace(&file))
 }
 
 /// Maps a command name of memcached or of Meta's traces to a get, set or delete.
@@ -318,7 +313,7 @@ fn operation(name: &[u8]) -> Option<Op> {
         b"get" | b"gets" | b"gat" | b"gats" | b"mg" | b"get_lease" | b"read" | b"touch" => Some(Op::Get),
         b"set" | b"add" | b"replace" | b"cas" | b"append" | b"prepend" | b"incr" | b"decr" | b"ms"
         | b"set_lease" | b"write" | b"update" => Some(Op::Set),
-        b"delete" | b"md" | b"remove" => Some(Op::Delete),
+        b"delete" | b"del" | b"md" | b"remove" => Some(Op::Delete),
         _ => None,
     }
 }

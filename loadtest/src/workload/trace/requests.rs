@@ -1,4 +1,4 @@
-//! Builds a `Trace` from parsed requests. It numbers the keys, makes times relative to the first request, and
+//! Builds a `Trace` from parsed requests. It numbers the keys, sorts the requests by time, and
 //! fills in missing sizes and TTLs from the key's other requests.
 
 use ahash::AHashMap;
@@ -8,11 +8,7 @@ use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::mix;
 
 /// Maximum duration of a trace in seconds, so that its times in milliseconds fit in 32 bits.
-const SECONDS_MAX: f64 = 4_000_000.0;
-/// Rows may be out of order by this many seconds, because several servers may have written them.
-const DISORDER_SECONDS: f64 = 60.0;
-/// Maximum fraction of rows that may be further out of order than `DISORDER_SECONDS`.
-const DISORDER_SHARE: f64 = 0.1;
+pub(super) const SECONDS_MAX: f64 = 4_000_000.0;
 /// Marks a value size that the trace does not give.
 const UNKNOWN: u32 = u32::MAX;
 
@@ -27,13 +23,6 @@ pub(super) struct Request<'a> {
     pub ttl: Option<u32>,
 }
 
-/// The way in which a trace's rows are out of time order.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Disorder {
-    Reversed,
-    Mixed,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     rows: Vec<Row>,
@@ -45,17 +34,16 @@ pub(super) struct Requests {
     pub(super) marks_misses: bool,
 }
 
-/// Statistics on the order of a trace's timestamps, used to detect unsorted traces.
+/// The timestamps so far, in seconds. Until the rows are sorted, `at_ms` counts from `first` and wraps below it.
 #[derive(Debug, Default)]
 struct Times {
     first: Option<f64>,
     last: f64,
+    earliest: f64,
     latest: f64,
+    /// How many rows are later than the one before, and how many are earlier.
     forward: u64,
     backward: u64,
-    late: u64,
-    /// The line of the first row whose time is earlier than the previous row's.
-    backward_at: u64,
 }
 
 impl Requests {
@@ -63,8 +51,8 @@ impl Requests {
         self.rows.len() as u64
     }
 
-    /// Adds a request `times` times. `line` is used in error messages about row order.
-    pub(super) fn push(&mut self, request: &Request<'_>, times: u64, line: u64) -> Result<(), String> {
+    /// Adds a request `times` times.
+    pub(super) fn push(&mut self, request: &Request<'_>, times: u64) -> Result<(), String> {
         let key = request.key;
         if key.is_empty() || key.len() > 250 || key.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
             return Err(format!(
@@ -72,19 +60,15 @@ impl Requests {
                 super::clip(&String::from_utf8_lossy(key))
             ));
         }
-        let since = self.times.note(request.seconds, line);
-        if since > SECONDS_MAX {
+        self.times.note(request.seconds);
+        let span = self.span_seconds();
+        if span > SECONDS_MAX {
             return Err(format!(
-                "a time {since} seconds after the first; expected at most {SECONDS_MAX}"
+                "this time is {span} seconds from another one; expected at most {SECONDS_MAX}"
             ));
         }
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "between 0 and 4e9"
-        )]
         let row = Row {
-            at_ms: (since.max(0.0) * 1e3).round() as u32,
+            at_ms: self.times.wrapped_ms(request.seconds),
             key: self.number_of(key)?,
             value_len: request.value_len.unwrap_or(UNKNOWN),
             op: request.op,
@@ -107,16 +91,55 @@ impl Requests {
         Ok(number)
     }
 
-    /// Returns how the rows are out of time order and the first line that shows it, or `None` if they are
-    /// sorted well enough.
-    pub(super) fn disorder(&self) -> Option<(Disorder, u64)> {
-        let times = &self.times;
-        let is_reversed = times.backward > times.forward && times.last < times.first.unwrap_or(0.0);
-        let is_mixed = times.late as f64 > DISORDER_SHARE * (times.forward + times.backward) as f64;
-        match () {
-            () if is_reversed => Some((Disorder::Reversed, times.backward_at)),
-            () if is_mixed => Some((Disorder::Mixed, times.backward_at)),
-            () => None,
+    /// The time from the earliest request to the latest.
+    pub(super) fn span_seconds(&self) -> f64 {
+        self.times.latest - self.times.earliest
+    }
+
+    /// Turns all requests so far into gets, because their column of commands has turned out to be none.
+    pub(super) fn forget_commands(&mut self) {
+        self.rows.iter_mut().for_each(|row| row.op = Op::Get);
+    }
+
+    /// Sorts the rows by time. If that has changed them, returns each row's former position.
+    pub(super) fn sort(&mut self) -> Option<Vec<u32>> {
+        if self.times.backward == 0 {
+            return None;
+        }
+        let start_ms = self.times.wrapped_ms(self.times.earliest);
+        for row in &mut self.rows {
+            row.at_ms = row.at_ms.wrapping_sub(start_ms);
+        }
+        let mut order = Vec::from_iter((0_u32..).take(self.rows.len()));
+        // In an export with the newest row first, rows of the same time are reversed too.
+        if self.times.backward > 2 * self.times.forward {
+            order.reverse();
+        }
+        order.sort_by_key(|position| self.rows[*position as usize].at_ms);
+        self.rows = order
+            .iter()
+            .map(|position| self.rows[*position as usize])
+            .collect();
+        self.renumber_keys();
+        Some(order)
+    }
+
+    /// Numbers the keys in the order of their first rows again.
+    fn renumber_keys(&mut self) {
+        let (bytes, ends) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.ends));
+        let mut new_numbers = vec![None; ends.len()];
+        let (mut next, mut end) = (0, 0);
+        for row in &mut self.rows {
+            let old = row.key as usize;
+            row.key = *new_numbers[old].get_or_insert_with(|| {
+                let start = old.checked_sub(1).map_or(0, |before| ends[before]);
+                self.bytes
+                    .extend_from_slice(&bytes[start as usize..ends[old] as usize]);
+                end += ends[old] - start;
+                self.ends.push(end);
+                next += 1;
+                next - 1
+            });
         }
     }
 
@@ -150,23 +173,25 @@ impl Requests {
 }
 
 impl Times {
-    /// Records a row's timestamp and returns the seconds since the first row.
-    fn note(&mut self, seconds: f64, line: u64) -> f64 {
-        let Some(first) = self.first else {
-            (self.first, self.last, self.latest) = (Some(seconds), seconds, seconds);
-            return 0.0;
-        };
-        if seconds > self.last {
-            self.forward += 1;
-        } else if seconds < self.last {
-            self.backward += 1;
-            if self.backward == 1 {
-                self.backward_at = line;
-            }
+    fn note(&mut self, seconds: f64) {
+        if self.first.is_none() {
+            self.first = Some(seconds);
+            (self.last, self.earliest, self.latest) = (seconds, seconds, seconds);
         }
-        self.late += u64::from(seconds < self.latest - DISORDER_SECONDS);
-        (self.last, self.latest) = (seconds, self.latest.max(seconds));
-        seconds - first
+        self.forward += u64::from(seconds > self.last);
+        self.backward += u64::from(seconds < self.last);
+        self.last = seconds;
+        self.earliest = self.earliest.min(seconds);
+        self.latest = self.latest.max(seconds);
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a time before the first one wraps"
+    )]
+    fn wrapped_ms(&self, seconds: f64) -> u32 {
+        ((seconds - self.first.unwrap_or(seconds)) * 1e3).round() as i64 as u32
     }
 }
 

@@ -1,6 +1,6 @@
 use std::io::Write;
 
-use super::{Op, Row, Trace, TraceError, read};
+use super::{Line, Op, Row, Trace, TraceError, read, read_observed};
 
 fn parse(text: &str) -> Result<Trace, TraceError> {
     read("t.csv", text.as_bytes(), None)
@@ -208,20 +208,36 @@ fn what_is_wrong_is_said_with_its_line() {
             "t.csv:2: ttl \"1h\" is no number; expected seconds",
         ),
         (
-            "time_s,key,size\n3,a,1\n2,b,1\n1,a,1\n",
-            "t.csv:3: the rows are in reverse order",
+            "time,key,size\n09:00:00,a,1\n",
+            "t.csv:2: time \"09:00:00\" has no date",
         ),
+        (
+            "date,key,size\n30.11.2026,a,1\n",
+            "t.csv:2: date \"30.11.2026\" is no time",
+        ),
+        (
+            "time,key,size\n01/02/2026 23:59,a,1\n02/02/2026 00:01,a,1\n",
+            "t.csv:3: time \"02/02/2026 00:01\" may begin with the day or with the month",
+        ),
+        (
+            "time,key,size\n46356.25,a,1\n46356.5,a,1\n",
+            "t.csv: time may be seconds, or a spreadsheet's dates",
+        ),
+        ("time_s,key,size\n0,a,NULL\n", "t.csv: no row has a size"),
+        (
+            "time_s,key,size\n5000000,a,1\n0,a,1\n",
+            "t.csv:3: this time is 5000000 seconds from another",
+        ),
+        (
+            "{\"time\": 0, \"key\": \"a\", \"size\": 9}\n\n{\"time\n",
+            "t.csv:3: expected one JSON object",
+        ),
+        ("[{\"time\": 0}]", "t.csv:1: expected one JSON object"),
+        ("{\"time\": 0, \"size\": 9}", "t.csv: column key is missing"),
     ] {
         let told = parse(text).expect_err(text).to_string();
         assert!(told.starts_with(expected), "{text:?}: {told}");
     }
-    let shuffled: String = (0..100)
-        .map(|n| format!("{},k,9\n", n * 37 % 100 * 1000))
-        .collect();
-    let told = parse(&format!("time_s,key,size\n{shuffled}"))
-        .unwrap_err()
-        .to_string();
-    assert!(told.contains("not in the order of their times"), "{told}");
     let open_quote = format!("time_s,key,size\n0,\"a,1\n{}", "1,b,1\n".repeat(400_000));
     assert!(
         parse(&open_quote)
@@ -531,4 +547,103 @@ fn a_pipe_can_be_read_again_and_further() {
             assert_eq!((trace.rows.len(), trace.keys.len() as usize), (len, len));
         }
     });
+}
+
+/// Returns the trace, and what the user is told about its columns.
+fn described(text: &str) -> (Trace, String) {
+    let mut description = String::new();
+    let mut observe = |line: Line<'_>| {
+        if let Line::Columns(columns) = line {
+            description = columns.to_owned();
+        }
+    };
+    let read = read_observed("t.csv", text.as_bytes(), None, &mut observe);
+    (read.unwrap_or_else(|why| panic!("{text}: {why}")).0, description)
+}
+
+#[test]
+fn exports_of_the_same_requests_read_the_same() {
+    let expected =
+        parse("time_s,key,size,op,ttl\n0,a,9,get,\n1,b,20,set,60\n1,b,20,get,\n2,a,9,delete,\n").unwrap();
+    let with_times = |heading: &str, [first, second, third]: [&str; 3]| {
+        format!(
+            "{heading},key,size,op,ttl\n{first},a,9,get,\n{second},b,20,set,60\n{second},b,20,get,\n{third},a,9,delete,\n"
+        )
+    };
+    let mut exports = vec![
+        with_times(
+            "date,time",
+            [
+                "2026-11-30,23:59:59",
+                "2026-12-01,00:00:00",
+                "2026-12-01,00:00:01",
+            ],
+        ),
+        with_times(
+            "Time",
+            [
+                "11/30/2026 11:59:59 PM",
+                "12/1/2026 12:00:00 AM",
+                "12/1/2026 12:00:01 AM",
+            ],
+        ),
+        with_times("timestamp", ["46356.375", "46356.37501157", "46356.37502315"]),
+        with_times("time_days", ["0.5", "0.50001157", "0.50002315"]),
+        with_times("time_ms", ["1796029200000", "1796029201000", "1796029202000"]),
+        with_times("timestampNs", ["0", "1000000000", "2000000000"]),
+    ];
+    exports.extend([
+        // The newest row comes first.
+        "time_s,key,size,op,ttl\n2,a,9,delete,\n1,b,20,get,\n1,b,20,set,60\n0,a,9,get,\n",
+        // Two logs of the same time, with a byte-order mark and another order of columns.
+        "time_s,key,size,cmd,ttl\n1,b,20,set,60\n1,b,20,get,\n\u{feff}key,cmd,time_s,size\na,get,0,9\na,delete,2,9\n",
+        "ts,cacheKey,bytes,type,action,ttl_seconds\n0,a,9,user,GET,NULL\n1,b,20,user,SET,60\n1,b,-,user,GET,\\N\n2,a,NULL,user,DEL,null\n",
+        r#"{"time": 0, "key": "a", "size": 9, "method": "get", "trace": {"id": 7}}
+           {"time": 1, "key": "b", "size": "20", "method": "set", "ttl": 60}
+
+           {"key": "b", "time": 1.0, "size": null, "method": "get"}
+           {"time": 2, "key": "a", "method": "delete"}"#,
+    ].map(str::to_owned));
+    for text in exports {
+        let (trace, _) = described(&text);
+        assert_eq!(
+            (&trace.rows, keys_of(&trace)),
+            (&expected.rows, keys_of(&expected)),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_column_has_the_commands_only_if_all_its_values_are_commands() {
+    // The last row comes long after those that are examined first.
+    for rows in [1, 20_000] {
+        for (last, is_taken) in [("set", true), ("POST", false)] {
+            let text = format!(
+                "time,key,size,method,pod\n{}1,a,9,{last},x\n",
+                "0,a,9,DELETE,x\n".repeat(rows)
+            );
+            let (trace, description) = described(&text);
+            assert_eq!(
+                trace.rows.iter().any(|row| row.op != Op::Get),
+                is_taken,
+                "{description}"
+            );
+            assert_eq!(
+                description.contains("command from \"method\""),
+                is_taken,
+                "{description}"
+            );
+            assert_eq!(description.contains("POST"), !is_taken, "{description}");
+            assert!(description.contains("\"pod\""), "{description}");
+        }
+    }
+}
+
+#[test]
+fn a_json_field_counts_also_if_only_a_late_line_has_it() {
+    let get = "{\"time\": 0, \"key\": \"a\", \"size\": 9, \"cmd\": \"get\"}\n";
+    let set = get.replace("\"get\"", "\"set\", \"ttl\": 60");
+    let trace = parse(&(get.repeat(2_000) + &set)).unwrap();
+    assert_eq!(trace.rows.last(), Some(&row(0, 0, 8, Op::Set, Some(60))));
 }
