@@ -75,7 +75,8 @@ enum Rule {
     /// A `set` or `add` validates its leader also if it has missed no replica.
     StoresValidate,
     /// Any other write starts again before step 3 if one router has held both replicas since step 1. That router has
-    /// reached no replica, so it lacks the key's lease, and only its holds can stop its rivals.
+    /// reached no replica, so it lacks the key's lease, and only its holds can stop its rivals. The router has this
+    /// effect from its conditional placeholders: a follower that has lost its item since step 1 does not get it back.
     YieldIfBothAreHeld,
     /// A `delete` that has sent a placeholder does not start again, because it could remove a newer item too.
     DeleteOnce,
