@@ -172,6 +172,14 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
     refuse("--router-args", &fixed).map(|()| line)
 }
 
+/// Lets the router accept, and report in `stats settings`, no larger value than the server stores, unless it splits values.
+pub(crate) fn limit_item_size(router: &mut router::Options, server: &node::Line) {
+    if router.big_value_split_threshold == 0 {
+        let stored = usize::try_from(server.config.item_size_max_bytes).unwrap_or(usize::MAX);
+        router.max_item_size = router.max_item_size.min(stored);
+    }
+}
+
 fn refuse(option: &str, fixed: &[(&str, &str, bool)]) -> Result<(), String> {
     match fixed.iter().find(|(.., is_given)| *is_given) {
         Some((what, instead, _)) => Err(format!("{option} cannot have {what}: {instead}")),

@@ -13,7 +13,7 @@ use admin_api::member::{Member, Server, Stage};
 use cache_node::embedded::internal as node;
 use router::OwnZone;
 use router::embedded::internal::{
-    self as proxy, Ending, Identity, OpenServer, OwnServer, Ports, SavedItems, Security, Wishes,
+    self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Security, Wishes,
 };
 use service::admin::Token;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -54,10 +54,10 @@ impl OwnServer for Reports {
     }
 }
 
-pub(crate) fn main(options: &Options) -> ExitCode {
+pub(crate) fn main(options: &Options, kept: KeptSockets) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.map_err(failed("start a runtime")).and_then(|runtime| {
-        let ended = runtime.block_on(async { Prepared::new(options).await?.serve().await });
+        let ended = runtime.block_on(async { Prepared::new(options, kept).await?.serve().await });
         // Do not wait for a name lookup that has timed out.
         runtime.shutdown_background();
         ended
@@ -98,12 +98,13 @@ struct Prepared<'o> {
     _state_lock: File,
     identity: Identity,
     ports: Ports,
+    kept: KeptSockets,
     server: Option<node::Line>,
     router: proxy::Line,
 }
 
 impl<'o> Prepared<'o> {
-    async fn new(options: &'o Options) -> Result<Self, Error> {
+    async fn new(options: &'o Options, mut kept: KeptSockets) -> Result<Self, Error> {
         options.check().map_err(Refused)?;
         let token = options.admin_token.as_deref().map(Token::new).transpose();
         let token = token.map_err(|why| Refused(format!("--admin-token: {why}")))?;
@@ -129,12 +130,19 @@ impl<'o> Prepared<'o> {
                 tls: options.tls_ca.is_some(),
             },
         };
-        let identity = Identity::find(wishes, token, |what| eprintln!("hearth: {what}"));
+        let identity = Identity::find(wishes, token, |awaited| {
+            eprintln!("hearth: {awaited}");
+            // The wait has no limit, so clients must not share it.
+            kept = KeptSockets::default();
+        });
         let identity = identity.await.map_err(Refused)?;
         let (admin, uses_tls) = (identity.admin(), options.tls_ca.is_some());
 
         let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
         let server = server.transpose().map_err(Refused)?;
+        if let Some(server) = &server {
+            parts::limit_item_size(router.options_mut(), server);
+        }
         let address = server
             .as_ref()
             .and_then(|line| Some(line.config.listen.first()?.address));
@@ -146,15 +154,18 @@ impl<'o> Prepared<'o> {
             })
         }));
         let ports = ports::of(&options.listen, router.options(), admin).map_err(Refused)?;
-        let clients = if router.inherits_sockets() {
-            &[]
-        } else {
-            &ports.clients[..]
-        };
+        let clients = router.close_unused(&mut kept, &ports);
         let admins = Vec::from_iter([admin].into_iter().chain(ports.local_admin));
-        ports::expect_free(clients, &admins, address.as_slice()).map_err(Refused)?;
+        ports::expect_free(&clients, &admins, address.as_slice()).map_err(Refused)?;
         router.options_mut().listen = ports.clients[0].ip();
         router.log_to_stderr().map_err(Refused)?;
+        if identity.lacks_servers().await {
+            // `hearth init` may come only after the service has started on all machines.
+            kept = KeptSockets::default();
+            // A handler outlasts its stream, so `systemctl reload` does not end the process.
+            drop(signal(SignalKind::hangup()));
+            proxy::report_ready();
+        }
         identity.configure(router.options_mut()).await;
         router.check().map_err(Refused)?;
         Ok(Self {
@@ -163,6 +174,7 @@ impl<'o> Prepared<'o> {
             _state_lock: state_lock,
             identity,
             ports,
+            kept,
             server,
             router,
         })
@@ -174,10 +186,12 @@ impl<'o> Prepared<'o> {
         if self.options.persist.is_some() || self.options.no_server {
             directories::free_shared_memory(&self.state, self.options.persist.as_deref());
         }
-        let other_bytes = self
+        let of_server = self
             .server
-            .as_ref()
-            .map_or(0, |server| server.config.memory_limit_bytes);
+            .as_mut()
+            .map(node::Line::take_share)
+            .unwrap_or_default();
+        self.router.leave_files(of_server.files);
         let server = Running::default();
         let open = self
             .server
@@ -195,7 +209,7 @@ impl<'o> Prepared<'o> {
             opened?;
             let router = self
                 .router
-                .start(self.identity, self.ports, other_bytes)
+                .start(self.identity, self.ports, self.kept, of_server.bytes)
                 .map_err(Refused)?;
             let _nobody_reads =
                 service::print(&(router.ready_line() + &server_field.unwrap_or_default() + "\n"));

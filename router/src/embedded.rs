@@ -212,8 +212,7 @@ pub mod internal {
 
     use crate::args::{CommandLine, Host, Options, hints};
     pub use crate::member::{Ending, Identity, OpenServer, OwnServer, SavedItems, Wishes};
-    use crate::net::service_manager;
-    pub use crate::net::service_manager::is_supervised;
+    pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
     use crate::startup;
     use crate::startup::running::{Running, Signals};
 
@@ -248,9 +247,14 @@ pub mod internal {
             (startup::configuration(&self.0.options).map(drop)).map_err(|error| error.to_string())
         }
 
-        /// Whether the process has got its sockets for clients from its parent.
-        pub fn inherits_sockets(&self) -> bool {
-            !self.0.options.inherited_sockets().is_empty() || service_manager::passed() != Default::default()
+        /// Lowers the limit of clients, with a warning, unless the process can open `other_files` beside theirs.
+        pub fn leave_files(&mut self, other_files: u64) {
+            startup::sockets::raise_file_limit(&mut self.0.options, other_files)();
+        }
+
+        /// Closes the kept sockets that these options do not use. Returns the addresses for clients that must be free.
+        pub fn close_unused(&self, kept: &mut KeptSockets, ports: &Ports) -> Vec<SocketAddr> {
+            startup::member_sockets::close_unused(kept, &self.0.options, &ports.clients)
         }
 
         /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
@@ -258,6 +262,7 @@ pub mod internal {
             mut self,
             identity: Identity,
             ports: Ports,
+            kept: KeptSockets,
             other_bytes: u64,
         ) -> Result<Started, String> {
             self.0.host = Some(Host {
@@ -267,9 +272,9 @@ pub mod internal {
                 other_bytes,
             });
             let ending = Arc::clone(&identity.ending);
-            let running =
-                startup::start(self.0, Signals::Obey, Some(identity)).map_err(|error| error.to_string())?;
-            service_manager::report_ready();
+            let running = startup::start(self.0, Signals::Obey, Some((identity, kept)))
+                .map_err(|error| error.to_string())?;
+            report_ready();
             Ok(Started(running, ending))
         }
     }

@@ -1,4 +1,4 @@
-"""Many clients that get and set values of 0.5 to 1 MB, with a pause before they read a value.
+"""Many clients that get and set values, by default of 0.5 to 1 MB, with a pause before they read a value.
 
 They take turns in one thread. A thread of its own could starve for seconds, and would then be closed as stalled.
 """
@@ -37,9 +37,11 @@ async def receive_line(connection: socket.socket) -> tuple[str, bytearray]:
     return line.decode(), rest
 
 
-async def store(connection: socket.socket, key: bytes) -> str:
-    value = NOISE[: random.randint(500_000, 1_000_000)]
-    await asyncio.get_running_loop().sock_sendall(connection, b"set %s 0 0 %d\r\n%s\r\n" % (key, len(value), value))
+async def store(connection: socket.socket, key: bytes, largest: int) -> str:
+    # Copies of the values would keep all clients busy for seconds.
+    value = memoryview(NOISE)[: random.randint(largest // 2, largest)]
+    for part in b"set %s 0 0 %d\r\n" % (key, len(value)), value, b"\r\n":
+        await asyncio.get_running_loop().sock_sendall(connection, part)
     line, _ = await receive_line(connection)
     return line
 
@@ -56,31 +58,33 @@ async def read(connection: socket.socket, key: bytes) -> str:
     return "read" if rest == NOISE[:length] + end else "wrong value"
 
 
-async def work(connection: socket.socket) -> Counter[str]:
+async def work(connection: socket.socket, largest: int) -> Counter[str]:
     outcomes: Counter[str] = Counter()
     connection.setblocking(False)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     # Between two machines, sockets take much less of a value than on one.
     for buffer in (socket.SO_RCVBUF, socket.SO_SNDBUF):
         connection.setsockopt(socket.SOL_SOCKET, buffer, 64 << 10)
     end = time.monotonic() + SECONDS
     try:
         while outcomes.total() < 2 or time.monotonic() < end:
-            request = random.choice((store, read))(connection, b"key%d" % random.randrange(KEYS))
+            key = b"key%d" % random.randrange(KEYS)
+            request = store(connection, key, largest) if random.random() < 0.5 else read(connection, key)
             outcomes[await asyncio.wait_for(request, PATIENCE_SECONDS)] += 1
     except (OSError, AssertionError) as error:
         outcomes[repr(error)] += 1
     return outcomes
 
 
-def crowd(host: str) -> Counter[str]:
+def crowd(host: str, count: int = CLIENTS, largest: int = len(NOISE)) -> Counter[str]:
     """Runs the clients against a server or a router, and counts the outcomes of their requests."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     first = Client(host)
     for number in range(KEYS):
-        assert first.set(f"key{number}", NOISE[: 1_000_000 - number]) == b"STORED"
-    clients = [Client(host) for _ in range(CLIENTS)]
+        assert first.set(f"key{number}", NOISE[: largest - number]) == b"STORED"
+    clients = [Client(host) for _ in range(count)]
 
     async def together() -> Counter[str]:
-        return sum(await asyncio.gather(*(work(client.socket) for client in clients)), Counter())
+        return sum(await asyncio.gather(*(work(client.socket, largest) for client in clients)), Counter())
 
     return asyncio.run(together())

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from crowd import crowd
-from engine import IMAGE, LOCKED_DOWN, Client, Container, Engine
+from engine import IMAGE, LOCKED_DOWN, ROOT, Client, Container, Engine, wait
 
 CLIENTS = 100
 
@@ -64,6 +64,47 @@ def a_router_lets_a_thousand_clients_with_large_values_wait(engine: Engine) -> N
             print(f"       {outcomes.total()} requests: at most {peak_mib(router):.0f} MiB")
 
 
+def a_full_member_serves_two_thousand_clients_within_the_limit_of_the_manual(engine: Engine) -> None:
+    memory = 256
+    limit = max(memory * 6 // 5, memory + 50)
+    assert "1.2 times `-m`, and at least `-m` plus 50 MiB" in (ROOT / "docs/operate/sizing.md").read_text()
+    addresses, shared = [engine.new_address() for _ in range(3)], engine.folder("token")
+    (shared / "token").write_text("0123456789abcdef\n")
+    options = [f"--memory={limit}m", f"--memory-swap={limit}m", "--shm-size=320m", f"--volume={shared}:/shared:ro"]
+    command = f"serve --join {','.join(addresses)} --admin-token /shared/token --state /var/lib/hearth -l 0.0.0.0 -m {memory} -t 4"
+    members = [engine.start([*options, IMAGE, *command.split(), "--router-args=--server-timeout=60s"], address) for address in addresses]
+    try:
+        wait("the cluster is founded", lambda: members[0].attempt("hearth", "init", "--admin-token=/shared/token").returncode == 0)
+        wait("all is well", lambda: members[0].attempt("hearth", "status", "--admin-token=/shared/token").returncode == 0)
+        first = Client(addresses[0])
+        assert all(first.set(f"chunk{number}", b"v" * 900_000) == b"STORED" for number in range(memory * 2))
+        for largest in 1_000_000, 30_000:
+            outcomes = crowd(addresses[0], 2000, largest)
+            assert outcomes.keys() == {"STORED", "read"}, f"{outcomes}: {members[0].log()}"
+            print(f"       {outcomes.total()} requests of up to {largest} bytes: at most {max(map(peak_mib, members)):.0f} of {limit} MiB")
+        # The kernel kills a member that exceeds the limit.
+        assert all(member.state()["Running"] and "does not fit" not in member.log() for member in members)
+    finally:
+        for member in members:
+            member.remove()
+
+
+def a_member_divides_its_limits_once_or_warns(engine: Engine) -> None:
+    def gauge(metrics: str, name: str) -> int:
+        found = re.search(rf"^{name} (\S+)", metrics, re.MULTILINE)
+        assert found, name
+        return int(float(found[1]))
+
+    for memory, fits in (256, True), (280, False):
+        with engine.server("--memory=307m", IMAGE, "serve", "--state=/var/lib/hearth", "--persist=off", f"-m{memory}", "-t2") as member:
+            assert ("does not fit" not in member.log()) == fits, member.log()
+            metrics = member.execute("hearth", "ask", "127.0.0.1:9311/metrics")
+        buffers = ["cache_node_connection_memory_limit_bytes", "router_client_memory_limit_bytes", "router_spool_limit_bytes"]
+        assert not fits or sum(gauge(metrics, name) for name in buffers) <= (307 - memory - 16) << 20
+        # The router keeps a quarter of its files for its connections to servers.
+        assert gauge(metrics, "cache_node_connections_limit") + gauge(metrics, "router_client_connections_limit") * 4 // 3 <= 4096
+
+
 def the_programs_fit_their_buffers_to_the_container_or_warn(engine: Engine) -> None:
     for command, metric, mebibytes, fits in [
         ("cache-node -m 128", "cache_node_connection_memory_limit_bytes", range(8, 33), True),
@@ -81,5 +122,7 @@ TESTS = [
     a_full_node_serves_large_values_within_the_limit_of_lokis_chart,
     a_full_node_lets_a_thousand_clients_with_large_values_wait,
     a_router_lets_a_thousand_clients_with_large_values_wait,
+    a_full_member_serves_two_thousand_clients_within_the_limit_of_the_manual,
+    a_member_divides_its_limits_once_or_warns,
     the_programs_fit_their_buffers_to_the_container_or_warn,
 ]

@@ -185,7 +185,9 @@ def real_clients_do_not_notice_a_restart_or_an_upgrade_of_their_member(engine: E
     machine.execute("systemctl", "kill", "--signal=KILL", MEMBER)
     show = ["systemctl", "show", "--property=MainPID,NRestarts", MEMBER]
     wait("the member has ended", lambda: {"MainPID=0", "NRestarts=1"} & set(machine.execute(*show).split()))
-    assert "STORED" in machine.execute(*ASK, "set after 0 0 5\r\nvalue\r\n")
+    # Without -N, the client does not seem to have left.
+    ask = 'printf "set after 0 0 5\\r\\nvalue\\r\\nquit\\r\\n" | nc.openbsd 127.0.0.1 11211'
+    assert "STORED" in machine.execute("sh", "-c", ask)
     machine.remove()
 
 

@@ -33,6 +33,9 @@ const WITH_TLS_ONLY: [&str; 2] = [
     "router_tls_certificate_expiry_timestamp_seconds",
 ];
 
+/// Only a member has this metric. The page of metrics, which a test writes from a running member, covers it.
+const OF_MEMBERS_ONLY: &str = "router_state_disk_full";
+
 /// A running `loadtest` process and the address of its own metrics.
 struct Load {
     child: Child,
@@ -303,7 +306,7 @@ fn rules_are_healthy(prometheus: &Prometheus) -> Result<(), String> {
             return Err(format!("not evaluated: {rule}"));
         }
         for name in named(rule["query"].as_str().expect("a query")) {
-            if !names.contains(&name) && !WITH_TLS_ONLY.contains(&name.as_str()) {
+            if !names.contains(&name) && !WITH_TLS_ONLY.contains(&name.as_str()) && name != OF_MEMBERS_ONLY {
                 return Err(format!("{}: nobody tells {name}", rule["name"]));
             }
         }
@@ -521,6 +524,33 @@ fn alerts_fire_when_they_should_and_not_before() {
             "{args:?}: {}",
             String::from_utf8_lossy(&found)
         );
+    }
+}
+
+#[test]
+fn only_series_that_are_parts_of_a_whole_are_stacked() {
+    // Grafana draws a stacked series on top of the others, so its height means something only if their sum does.
+    let parts_and_their_whole = [
+        ("Why reads miss", "all misses"),
+        ("Why reads missed", "all misses"),
+        ("Hits lost to events", "all lost hits"),
+        ("Items, each counted once", "the items of all pools"),
+        ("Items", "the items of all servers"),
+        ("Share of the requests by server", "all requests"),
+        ("Memory by part", "the memory of the servers"),
+        ("Active alerts", "all alerts"),
+    ];
+    for (name, dashboard) in dashboards() {
+        let rows = list(&dashboard, "panels").iter();
+        for panel in rows.flat_map(|row| std::iter::once(row).chain(list(row, "panels"))) {
+            let mode = &panel["fieldConfig"]["defaults"]["custom"]["stacking"]["mode"];
+            let title = &panel["title"];
+            let has_whole = parts_and_their_whole.iter().any(|(parts, _)| title == parts);
+            assert!(
+                mode.is_null() || mode == "none" || has_whole,
+                "{name}: {title} is stacked"
+            );
+        }
     }
 }
 

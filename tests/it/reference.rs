@@ -142,8 +142,8 @@ fn the_pages_of_options_are_the_help_texts() {
     assert_page("loadtest", &text);
 }
 
-/// Starts a node and two routers that together have every metric.
-fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 3] {
+/// Starts a node, two routers and a member that together have every metric.
+fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 4] {
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
     let mut client = Client::connect(node.addr());
     for number in 0..1000 {
@@ -171,10 +171,16 @@ fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 3]
     let pool = format!(r#"{{"servers": ["{silent}"], "auto_eject_hosts": true}}"#);
     let mut config = crate::regions::manuals_file(&[], &[tests::ports::unused_address()]);
     config["pools"]["here"] = serde_json::from_str(&pool).expect("JSON");
+    let [admin, server] = [(); 2].map(|()| tests::ports::unused());
+    let member = format!(
+        "serve -t 1 -p 0 --persist off --advertise 127.0.0.1:{admin} --server-args=-p{server} --state {}",
+        path("member")
+    );
     [
         node,
         router,
         Process::start_router(directory.path(), &config.to_string(), &[]),
+        Process::start(Program::Hearth, &Vec::from_iter(member.split(' '))),
     ]
 }
 
@@ -210,7 +216,7 @@ fn the_page_of_metrics_has_those_that_are_served() {
     let directory = TempDir::new().expect("a scratch folder");
     let database = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let processes = with_all_metrics(&directory, &database);
-    let [node, router, ejecting] = eventually(TIMEOUT, "all metrics are served", || {
+    let [node, router, ejecting, member] = eventually(TIMEOUT, "all metrics are served", || {
         let served = processes
             .each_ref()
             .map(|process| scrape::get(process.admin(), "/metrics").1);
@@ -218,12 +224,16 @@ fn the_page_of_metrics_has_those_that_are_served() {
         let missing = LATE_METRICS.into_iter().find(is_missing);
         missing.map_or(Ok(served), |name| Err(format!("no {name}")))
     });
+    let of_its_router = member
+        .split_inclusive('\n')
+        .filter(|line| line.contains(" router_"));
+    let member = String::from_iter(of_its_router);
     let text = format!(
         "# Metrics\n\n{WRITTEN}\n\nEach program serves its metrics at `/metrics` of its `--admin` address. Some \
          appear only with the option that they describe. Some also have a [former name](former-names.md).\n\n\
          ## cache-node\n\n{}\n## router\n\n{}",
         table_of_metrics(&node),
-        table_of_metrics(&(router + &ejecting)),
+        table_of_metrics(&(router + &ejecting + &member)),
     );
     assert_page("metrics", &text);
 }

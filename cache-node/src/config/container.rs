@@ -21,6 +21,12 @@ pub(super) fn connection_bytes(container_bytes: u64, memory_bytes: u64, threads:
     (free / 3 * 2).max(CONNECTION_BYTES_MIN)
 }
 
+/// The same for the server of a member, which gets a quarter of the free memory. Its router divides the rest.
+pub(crate) fn members_connection_bytes(container_bytes: u64, memory_bytes: u64, threads: usize) -> u64 {
+    let free = container_bytes.saturating_sub(fixed_bytes(memory_bytes, threads));
+    (free / 4).max(CONNECTION_BYTES_MIN)
+}
+
 /// The least memory limit under which the kernel does not kill a full node.
 pub(crate) fn needed_bytes(memory_bytes: u64, connection_bytes: u64, threads: usize) -> u64 {
     fixed_bytes(memory_bytes, threads) + connection_bytes

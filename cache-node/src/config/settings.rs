@@ -89,7 +89,7 @@ pub(super) struct Settings {
     ///
     /// Example: --connection-memory 256MiB
     #[arg(long, value_name = "SIZE", help_heading = heading::MEMORY, hide_short_help = true)]
-    connection_memory: Option<String>,
+    pub(super) connection_memory: Option<String>,
     /// Keep items here over restarts [default: none]
     ///
     /// A clean stop saves the items in this directory, and the next start loads them. It may be on tmpfs or on a
@@ -328,6 +328,8 @@ pub(crate) struct Additions {
     pub(crate) jitters_unix_times: bool,
     /// Whether the server is a part of `hearth serve`, so that all its clients are routers.
     pub(crate) is_member: bool,
+    /// Whether the operator has chosen `--connection-memory`.
+    pub(crate) has_connection_memory: bool,
 }
 
 impl Settings {

@@ -7,9 +7,8 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use super::resources;
 pub use crate::admin::Reports;
-use crate::config::{Additions, Config, Detach, Invocation, parse_with_additions};
+use crate::config::{Additions, Config, Detach, Invocation, container, parse_with_additions};
 use crate::net::{self, StartError};
 
 /// A valid command line.
@@ -18,6 +17,20 @@ pub struct Line {
     pub config: Config,
     additions: Additions,
     ignored: Vec<String>,
+}
+
+/// The server gets at most one part in this many of the open files. A router keeps the same part for its connections to
+/// servers.
+const FILES_PART: u64 = 4;
+
+/// A memory limit that leaves this much beside the items has room for the gaps in the heap.
+const AMPLE_BYTES: u64 = 256 << 20;
+
+/// What a full server with all its connections needs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Share {
+    pub bytes: u64,
+    pub files: u64,
 }
 
 /// What a start does with the items of `--persist` and `--flash`.
@@ -63,6 +76,30 @@ impl Line {
         }
     }
 
+    /// Takes the server's part of the memory limit and of the open files of the process, and leaves the rest to the router.
+    pub fn take_share(&mut self) -> Share {
+        let config = &mut self.config;
+        let limit = service::cgroup::memory_limit_bytes();
+        if limit.is_some_and(|limit| limit.saturating_sub(config.memory_limit_bytes) < AMPLE_BYTES) {
+            mapped::internal::map_large_allocations();
+        }
+        if let Some(limit) = limit
+            && !self.additions.has_connection_memory
+        {
+            let share = container::members_connection_bytes(limit, config.memory_limit_bytes, config.threads);
+            let share = share.max(2 * config.item_size_max_bytes);
+            config.connection_memory_bytes = config.connection_memory_bytes.min(share);
+        }
+        Share {
+            bytes: container::needed_bytes(
+                config.memory_limit_bytes,
+                config.connection_memory_bytes,
+                config.threads,
+            ),
+            files: net::raise_file_limit(config, FILES_PART),
+        }
+    }
+
     /// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
     pub fn start(self, saved: SavedItems) -> Result<Started, StartError> {
         if !self.ignored.is_empty() {
@@ -71,7 +108,6 @@ impl Line {
                 "these memcached options have no effect in Hearth"
             );
         }
-        resources::check_container(&self.config);
         let mut bound = net::bind(self.config, self.additions, || Ok(()))?;
         let node = Arc::clone(&bound.node);
         if saved == SavedItems::Flush {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use service::{exposition::Exposition, metrics};
 
 use super::{Sample, commands};
+use crate::store::Shortage;
 use crate::tls::Tls;
 
 pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
@@ -24,7 +25,11 @@ pub(super) fn write(page: &mut Exposition, s: &Sample<'_>) {
 }
 
 fn store(page: &mut Exposition, s: &Sample<'_>) {
+    let shortage = s.node.store.shortage();
     metrics! { page;
+        gauge "cache_node_memory_shortage" by "cause" =
+            [Shortage::NoSpace, Shortage::NoMemory].map(|cause| (cause.name(), u8::from(shortage == Some(cause)))),
+            "1 while the system keeps the node below its memory limit: no_space on the file system of --persist, or no_memory for the process.";
         counter "cache_node_protocol_errors_total" = s.totals.protocol_errors, "Requests that got a protocol error as their reply.";
         counter "cache_node_protocol_closes_total" = s.totals.protocol_closes, "Connections that the node closed because a request could not be parsed.";
         counter "cache_node_stores_rejected_total" by "reason" = [

@@ -25,7 +25,7 @@ pub(crate) fn bind(
     additions: Additions,
     give_up_root: impl FnOnce() -> Result<(), StartError>,
 ) -> Result<Bound, StartError> {
-    raise_file_limit(&mut config);
+    raise_file_limit(&mut config, 1);
     let (tcp, listen) = bind_tcp(&config)?;
     let unix = config
         .unix
@@ -244,11 +244,11 @@ fn unix_listener(unix: &UnixSocket, backlog: u32) -> Result<UnixListener, StartE
 }
 
 /// Raises the open file limit to fit the connection limit. If the system allows less, lowers the connection
-/// limit.
-fn raise_file_limit(config: &mut Config) {
+/// limit. The node may use one part in `parts` of the files. Returns how many it needs.
+pub(crate) fn raise_file_limit(config: &mut Config, parts: u64) -> u64 {
     let other = OTHER_FILES + 9 * config.threads as u64;
     let wanted = config.connections_max as u64 + other;
-    let files = service::raise_open_files(wanted);
+    let files = service::raise_open_files(wanted * parts) / parts;
     if files < wanted {
         let clients = usize::try_from(files.saturating_sub(other).max(1)).unwrap_or(usize::MAX);
         tracing::warn!(
@@ -259,4 +259,5 @@ fn raise_file_limit(config: &mut Config) {
         );
         config.connections_max = clients;
     }
+    config.connections_max as u64 + other
 }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub(crate) use bind::{bind, probe};
+pub(crate) use bind::{bind, probe, raise_file_limit};
 pub(crate) use control::serve;
 
 use crate::config::{Transport, UnixSocket};

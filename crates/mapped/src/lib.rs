@@ -1,6 +1,7 @@
 //! Regions of memory: new memory, or parts of a mapped file. The contents of a mapped file stay when the process ends.
-//! This is the only crate of the workspace with `unsafe` code. It has three such calls.
+//! Each of the crate's `unsafe` calls says why it is sound.
 
+mod allocator;
 mod gather;
 
 use std::fs::File;
@@ -15,6 +16,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::allocator::map_large_allocations;
     pub use crate::gather::Gather;
 }
 

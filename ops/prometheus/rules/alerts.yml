@@ -77,6 +77,14 @@ groups:
           summary: "{{ $labels.instance }} refuses to store values, because it has too little memory."
           description: "It was started with -M (never evict), or its values are large compared with its memory."
           runbook_url: ops/runbook/StoresRefused.md
+      - alert: ServerLacksMemory
+        expr: max by (cluster, instance, cause) (cache_node_memory_shortage) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} evicts items below its -m, because {{ if eq $labels.cause "no_space" }}the file system of its items is full{{ else }}the system refuses it more memory{{ end }}.'
+          description: "Evicted replicas are not refilled. Do not restart another server until it has room."
+          runbook_url: ops/runbook/ServerLacksMemory.md
       - alert: FlashFails
         expr: sum by (cluster, instance) (increase(cache_node_flash_errors_total[10m])) > 0
         for: 5m
@@ -116,7 +124,12 @@ groups:
           description: "Clients that use only this router have no cache. All their reads go to the database."
           runbook_url: ops/runbook/RouterDown.md
       - alert: ServerGivenUp
-        expr: max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1
+        # A dead machine raises RouterDown or CacheNodeDown. This one fires if more servers are down than those explain.
+        expr: |
+          max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1
+            unless on (cluster)
+              count by (cluster) (up{job=~"router|cache-node"} == 0)
+                >= count by (cluster) (max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1)
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -244,6 +257,14 @@ groups:
           summary: "Router {{ $labels.instance }} cannot write to its --state directory."
           description: "Until it can, deletes that do not reach every server are answered with an error."
           runbook_url: ops/runbook/SpoolFailed.md
+      - alert: DiskFull
+        expr: max by (cluster, instance) (router_state_disk_full) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk with the state directory of {{ $labels.instance }} is full or read-only."
+          description: "Its writes can fail when another machine stops. Do not restart another machine until it has room."
+          runbook_url: ops/runbook/DiskFull.md
       - alert: RegionBehind
         expr: max by (cluster, pool) (router_region_behind_seconds) > 10
         for: 1m

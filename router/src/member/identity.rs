@@ -114,14 +114,14 @@ pub(super) fn addresses_of(join: &[Entry]) -> Vec<String> {
 
 impl Identity {
     /// Reads the state directory, and waits for the network, which may come late in a boot. `tell` gets what it waits for.
-    pub async fn find(wishes: Wishes, token: Option<Token>, tell: fn(&str)) -> Result<Self, String> {
+    pub async fn find(wishes: Wishes, token: Option<Token>, tell: impl FnMut(&str)) -> Result<Self, String> {
         Self::find_with(wishes, Surveyor::new(token), tell).await
     }
 
     pub(crate) async fn find_with(
         wishes: Wishes,
         surveyor: Surveyor,
-        tell: fn(&str),
+        tell: impl FnMut(&str),
     ) -> Result<Self, String> {
         let disk = Disk::start().map_err(|error| format!("cannot start a thread: {error}"))?;
         let written = Saved::read(disk.files(), &wishes.state)?;
@@ -250,21 +250,34 @@ impl Identity {
         };
     }
 
-    async fn await_servers(&self) -> BTreeSet<String> {
+    /// Whether [`configure`](Self::configure) would have to wait for a cluster.
+    pub async fn lacks_servers(&self) -> bool {
+        self.own().server.is_none() && self.find_servers().await.is_err()
+    }
+
+    /// The servers of the cluster, or why none is known.
+    async fn find_servers(&self) -> Result<BTreeSet<String>, Vec<Problem>> {
         let saved = crate::control::Saved::load(self.disk.files(), Some(&self.router_state(false)));
         if let Some(servers) = saved.servers_of(POOL) {
-            return servers;
+            return Ok(servers);
         }
+        let survey = self.survey().await;
+        let found = survey
+            .proven()
+            .find(|(.., it)| it.has_records && !it.servers.is_empty());
+        match found {
+            Some((.., report)) => Ok(report.servers.clone()),
+            None => Err(survey.problems(&self.own())),
+        }
+    }
+
+    async fn await_servers(&self) -> BTreeSet<String> {
         let mut logged = Vec::new();
         loop {
-            let survey = self.survey().await;
-            if let Some((.., report)) = survey
-                .proven()
-                .find(|(.., it)| it.has_records && !it.servers.is_empty())
-            {
-                return report.servers.clone();
-            }
-            let problems = survey.problems(&self.own());
+            let problems = match self.find_servers().await {
+                Ok(servers) => return servers,
+                Err(problems) => problems,
+            };
             log_new(&problems, &logged);
             logged = problems;
             sleep(POLL).await;
@@ -341,7 +354,7 @@ async fn await_address(
     wishes: &Wishes,
     surveyor: &Surveyor,
     former: Option<&Saved>,
-    tell: fn(&str),
+    mut tell: impl FnMut(&str),
 ) -> (Vec<Entry>, SocketAddr, bool) {
     let (interfaces, mut has_told) = (&*surveyor.neighbours, false);
     loop {

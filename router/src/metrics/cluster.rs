@@ -1,11 +1,23 @@
-//! Metrics of the coordinator and of changes that several routers make together.
+//! Metrics of a member, of the coordinator, and of changes that several routers make together.
 
 use std::sync::Arc;
 
+use admin_api::member::Code;
 use service::exposition::Exposition;
 use service::metrics;
 
 use crate::shared::Shared;
+
+pub(super) fn member(page: &mut Exposition, shared: &Shared) {
+    let Some(presence) = &shared.settings.member else {
+        return;
+    };
+    let is_full = (presence.borrow().member.problems.iter()).any(|problem| problem.code == Code::DiskFull);
+    metrics! { page;
+        gauge "router_state_disk_full" = u8::from(is_full),
+            "1 while the disk of the state directory is full or read-only. Only at a member of hearth serve";
+    }
+}
 
 pub(super) fn cluster(page: &mut Exposition, shared: &Shared) {
     let Some(cluster) = &shared.cluster else { return };

@@ -81,6 +81,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     replicas::replicas(&mut page, shared, &with_zones);
     local_reads::local_reads(&mut page, shared);
     regions::regions(&mut page, shared);
+    cluster::member(&mut page, shared);
     cluster::cluster(&mut page, shared);
     database::database(&mut page, shared);
     gossip::gossip(&mut page, shared);

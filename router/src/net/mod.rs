@@ -1,5 +1,6 @@
 //! The event sources that wake a worker: sockets and timers.
 
+pub(crate) mod accept_queues;
 pub(crate) mod inherited;
 pub(crate) mod ready;
 pub(crate) mod service_manager;

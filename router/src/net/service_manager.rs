@@ -1,10 +1,14 @@
 //! Messages to systemd (sd_notify(3)). Its file descriptor store keeps a member's client sockets open during a restart,
 //! so that clients wait in the accept queue and do not ban their only address.
+//!
+//! A start [takes the sockets out of the store](take_stored), and [puts them back](store) only when it serves them. So
+//! however a start fails, by a mistake or a crash, they close with its process, and clients are refused at once.
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read as _};
 use std::mem::MaybeUninit;
-use std::net::TcpListener;
 use std::os::fd::{AsFd as _, BorrowedFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -14,13 +18,26 @@ use super::inherited;
 
 /// The name of the sockets in the store. Those of a socket unit have another.
 const STORED_NAME: &str = "hearth-clients";
+/// The most descriptors in one message.
+const DESCRIPTORS_MAX: usize = 32;
+/// How long a start waits for systemd to close its copies.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The client sockets of the member's former process. Dropping one refuses its clients, and frees its address.
+#[derive(Debug, Default)]
+pub struct KeptSockets(pub(crate) Vec<Socket>);
 
 /// The descriptors that systemd has passed: those from its store, and the others.
-pub(crate) fn passed() -> (Vec<RawFd>, Vec<RawFd>) {
+fn passed() -> (Vec<RawFd>, Vec<RawFd>) {
     let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
     let mut names = names.split(':');
     let all = inherited::systemds(std::process::id(), |name| std::env::var(name).ok());
     all.into_iter().partition(|_| names.next() == Some(STORED_NAME))
+}
+
+/// The descriptors of a socket unit.
+pub(crate) fn of_socket_unit() -> Vec<RawFd> {
+    passed().1
 }
 
 /// Whether a service manager may hold the sockets of this process, and starts it again if it fails.
@@ -28,20 +45,39 @@ pub fn is_supervised() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some() || passed() != Default::default()
 }
 
-pub(crate) fn report_ready() {
+/// Ends `systemctl start`.
+pub fn report_ready() {
     tell("READY=1", &[]);
 }
 
-/// Replaces the sockets in the store.
-pub(crate) fn store(sockets: &[TcpListener]) {
-    tell(&format!("FDSTOREREMOVE=1\nFDNAME={STORED_NAME}"), &[]);
-    for socket in sockets {
-        tell(&format!("FDSTORE=1\nFDNAME={STORED_NAME}"), &[socket.as_fd()]);
+/// Makes this process the only holder of the stored sockets. Call it once, before anything that can fail.
+pub fn take_stored() -> KeptSockets {
+    let (stored, _) = passed();
+    if !stored.is_empty() {
+        tell(&format!("FDSTOREREMOVE=1\nFDNAME={STORED_NAME}"), &[]);
+        // At worst an address still seems taken, and the next start gets it.
+        let _ = await_earlier_messages();
+    }
+    KeptSockets(Vec::from_iter(stored.into_iter().flat_map(inherited::take_one)))
+}
+
+/// systemd closes the descriptor of a barrier when it has handled all messages before it.
+fn await_earlier_messages() -> io::Result<()> {
+    let (mut ours, theirs) = UnixStream::pair()?;
+    tell("BARRIER=1", &[theirs.as_fd()]);
+    drop(theirs);
+    ours.set_read_timeout(Some(BARRIER_TIMEOUT))?;
+    ours.read(&mut [0]).map(drop)
+}
+
+pub(crate) fn store(sockets: &[Socket]) {
+    for some in sockets.chunks(DESCRIPTORS_MAX) {
+        let descriptors = Vec::from_iter(some.iter().map(Socket::as_fd));
+        tell(&format!("FDSTORE=1\nFDNAME={STORED_NAME}"), &descriptors);
     }
 }
 
-/// `descriptor` has at most one.
-fn tell(message: &str, descriptor: &[BorrowedFd<'_>]) {
+fn tell(message: &str, descriptors: &[BorrowedFd<'_>]) {
     let Ok(path) = std::env::var("NOTIFY_SOCKET") else {
         return;
     };
@@ -52,10 +88,10 @@ fn tell(message: &str, descriptor: &[BorrowedFd<'_>]) {
             .map_or_else(|| path.clone(), |name| format!("\0{name}"));
         let socket = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
         socket.connect(&SockAddr::unix(path)?)?;
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        if !descriptor.is_empty() {
-            control.push(SendAncillaryMessage::ScmRights(descriptor));
+        if !descriptors.is_empty() {
+            control.push(SendAncillaryMessage::ScmRights(descriptors));
         }
         sendmsg(
             &socket,

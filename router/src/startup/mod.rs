@@ -8,10 +8,10 @@ mod configuration;
 mod container;
 mod error;
 pub(crate) mod ledger;
-mod member_sockets;
+pub(crate) mod member_sockets;
 mod own_address;
 pub(crate) mod running;
-mod sockets;
+pub(crate) mod sockets;
 pub(crate) mod takeover;
 mod workers;
 
@@ -29,6 +29,7 @@ use tracing::{info, warn};
 
 use crate::args::{CommandLine, Options, warnings};
 use crate::member::Identity;
+use crate::net::service_manager::{self, KeptSockets};
 use crate::route::tree::Config;
 pub(crate) use error::StartError;
 
@@ -42,11 +43,15 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 pub(crate) fn start(
     mut line: CommandLine,
     signals: Signals,
-    member: Option<Identity>,
+    member: Option<(Identity, KeptSockets)>,
 ) -> Result<Running, StartError> {
-    let warn_of_file_limit = sockets::raise_file_limit(&mut line.options);
-    let other_bytes = line.host.as_ref().map_or(0, |host| host.other_bytes);
-    let warn_of_memory_limit = container::fit_memory(&mut line.options, other_bytes);
+    let (member, kept) = member.unzip();
+    let warn_of_file_limit = sockets::raise_file_limit(&mut line.options, 0);
+    let mut warn_of_memory_limit = None;
+    match &line.host {
+        Some(host) if host.other_bytes > 0 => container::fit_member(&mut line.options, host.other_bytes),
+        _without_a_server => warn_of_memory_limit = Some(container::fit_memory(&mut line.options)),
+    }
     line.options.notes.iter().for_each(|note| info!("{note}"));
     let threads = workers::count(&line.options);
     let nodes = embedded_nodes(&line.options)?;
@@ -63,7 +68,7 @@ pub(crate) fn start(
         takeover::prepare(predecessor, access.token.as_ref());
     }
     let sockets = match &around {
-        Some(around) => member_sockets::listen(&options, &around.clients, threads)?,
+        Some(around) => member_sockets::listen(&options, &around.clients, kept.unwrap_or_default(), threads)?,
         None => sockets::listen(&options, threads)?,
     };
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
@@ -138,11 +143,14 @@ pub(crate) fn start(
         config_poll: (!options.disable_reload_configs).then_some(options.config_poll),
     };
     let background = start_background(background, &vital)?;
+    service_manager::store(&sockets.to_store);
     warn_of_file_limit();
     warnings::of(&options)
         .iter()
         .for_each(|warning| warn!("{warning}"));
-    warn_of_memory_limit();
+    if let Some(warn) = warn_of_memory_limit {
+        warn();
+    }
     let servers = config.servers().count();
     info!(
         addr = sockets.addr.map(tracing::field::display),

@@ -23,11 +23,11 @@ fn clients_max(asked: usize, files: u64) -> usize {
 }
 
 /// Raises the open file limit, and lowers the client limit if that is not enough. Returns a closure that logs
-/// the warning later, so that it does not precede a startup error.
-pub(super) fn raise_file_limit(options: &mut Options) -> impl FnOnce() + use<> {
+/// the warning later, so that it does not precede a startup error. The server of a member needs `other_files`.
+pub(crate) fn raise_file_limit(options: &mut Options, other_files: u64) -> impl FnOnce() + use<> {
     let asked = options.conn_limit;
-    let files = service::raise_open_files((asked as u64).div_ceil(3) * 4 + OTHER_FILES);
-    let clients = clients_max(asked, files);
+    let files = service::raise_open_files((asked as u64).div_ceil(3) * 4 + OTHER_FILES + other_files);
+    let clients = clients_max(asked, files.saturating_sub(other_files));
     options.conn_limit = clients;
     move || {
         if clients < asked {
@@ -47,6 +47,8 @@ pub(super) struct Sockets {
     pub listeners: Vec<Listeners>,
     pub addr: Option<SocketAddr>,
     pub tls_addr: Option<SocketAddr>,
+    /// Copies for the service manager, which keeps them open during a restart.
+    pub to_store: Vec<Socket>,
 }
 
 /// Opens the sockets on which the router accepts clients.
@@ -94,12 +96,14 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
             tcp: Vec::from_iter(tcp.next()),
             tls: Vec::from_iter(tls.next()),
             unix: unix.map_err(at("unix socket".to_owned()))?,
+            are_from_former_process: false,
         })
     });
     Ok(Sockets {
         listeners: listeners.collect::<Result<_, StartError>>()?,
         addr,
         tls_addr,
+        to_store: Vec::new(),
     })
 }
 

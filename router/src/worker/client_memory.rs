@@ -1,6 +1,7 @@
 //! Keeps a worker's clients within its part of `--client-memory`:
 //!
-//! 1. Long requests wait for their [share](super::sessions::allowance) of it.
+//! 1. Long requests wait for their [share](super::sessions::allowance) of it. A write that takes several steps, as one to
+//!    replicas does, keeps its share until its reply.
 //! 2. Values for which there is no room are [dropped](super::sessions::dropped), and requested again later.
 //! 3. Clients that have stalled are closed if others wait for their memory.
 //! 4. At the limit, the largest users are closed. A worker may exceed its part while all workers together use less
@@ -21,6 +22,9 @@ use crate::wire::ids::ClientId;
 const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
+/// A write to replicas holds its value so many times: as the request and as the replicas' copy of it, and in the send
+/// buffers of two servers.
+const REPLICATED_WRITE_COPIES: usize = 4;
 /// A client has stalled if it makes no [progress](super::sessions::meter::Booking::note_transfer) for this long.
 const STALL: Duration = Duration::from_secs(5);
 /// How often a worker looks for stalled clients while others wait.
@@ -32,11 +36,38 @@ impl Core {
     pub(super) fn room_for_requests(&self) -> Room {
         let dropped_bytes = self.sessions.downloads.reserved_bytes();
         let allowance = self.sessions.meter.allowance();
-        allowance.room_for_requests(self.backpressure.waiting_bytes, dropped_bytes)
+        allowance.room_for_requests(self.dispatched_bytes(), dropped_bytes)
+    }
+
+    /// The memory of the requests that have left their clients' buffers.
+    fn dispatched_bytes(&self) -> usize {
+        self.backpressure.waiting_bytes + self.with_copies(self.client_memory.task_bytes)
+    }
+
+    fn with_copies(&self, request_bytes: usize) -> usize {
+        if self.config.replicated.is_empty() {
+            request_bytes
+        } else {
+            request_bytes * REPLICATED_WRITE_COPIES
+        }
+    }
+
+    /// What a write of `len_bytes` adds to `task_bytes` while it runs as a task. One that is too short to wait for memory
+    /// adds nothing, because a stream of them would keep the long ones waiting for ever.
+    pub(super) fn task_bytes_of(&self, len_bytes: usize) -> usize {
+        let can_wait = len_bytes >= self.sessions.meter.allowance().short_read_bytes() + SLACK_BYTES;
+        if can_wait { len_bytes } else { 0 }
+    }
+
+    /// Whether a further request would have to wait for memory. Clients are then read in small steps.
+    #[inline]
+    pub(super) fn lacks_room_for_requests(&self) -> bool {
+        self.sessions.uploads.has_waiting()
+            || self.client_memory.task_bytes > 0 && self.room_for_requests().is_none()
     }
 
     pub(super) fn room_for_dropped(&self) -> Room {
-        let request_bytes = self.sessions.uploads.reserved_bytes() + self.backpressure.waiting_bytes;
+        let request_bytes = self.sessions.uploads.reserved_bytes() + self.dispatched_bytes();
         self.sessions.meter.allowance().room_for_dropped(request_bytes)
     }
 
@@ -44,15 +75,20 @@ impl Core {
     /// lacks. Pauses the client if there is no memory for them.
     pub(super) fn await_rest(&mut self, id: ClientId, received: &[u8], additional: usize) {
         let room = self.room_for_requests();
+        let (is_short, copies) = (self.lacks_room_for_requests(), self.with_copies(1));
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let whole_bytes = client.input.len() + received.len() + additional;
         if client.upload() == Reservation::None
-            && whole_bytes >= LONG_REQUEST_BYTES
+            && (whole_bytes >= LONG_REQUEST_BYTES || is_short)
             && additional >= SLACK_BYTES
         {
-            client.set_upload(self.sessions.uploads.reserve(id, whole_bytes + SLACK_BYTES, room));
+            client.set_upload(
+                self.sessions
+                    .uploads
+                    .reserve(id, whole_bytes * copies + SLACK_BYTES, room),
+            );
             client.memory.note_progress(self.now);
         }
         match client.upload() {

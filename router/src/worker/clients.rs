@@ -22,14 +22,12 @@ use crate::worker::sessions::flow::Resume;
 use crate::worker::sessions::reservations::Reservation;
 use crate::worker::sessions::session::ClientProtocol;
 
-/// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
-const SHORT_READ_BYTES: usize = 16 * 1024;
 /// Maximum reads from one client in one event loop iteration, so that other clients are not starved.
 const READS_PER_ITERATION: usize = 4;
 
 impl Core {
     /// Registers a new client, or rejects it at the connection limit.
-    pub(super) fn accept_client(&mut self, socket: Socket, peer: Option<IpAddr>) {
+    pub(super) fn accept_client(&mut self, socket: Socket, peer: Option<IpAddr>) -> Option<ClientId> {
         let counters = &self.sessions.counters;
         if self.common.clients.load(Ordering::Relaxed) >= self.settings.conn_limit {
             counters.connections_rejected.add(1);
@@ -38,9 +36,9 @@ impl Core {
                 // anyway.
                 let _ = stream.try_write(protocol::encode::response::TOO_MANY_CONNECTIONS);
             }
-            return;
+            return None;
         }
-        self.admit(socket, peer);
+        Some(self.admit(socket, peer))
     }
 
     /// Registers the router's own internal connection. It needs no login and bypasses the connection limit.
@@ -82,11 +80,11 @@ impl Core {
         if relays {
             return self.relay_ready(id, scratch);
         }
-        let scratch = match self.sessions.uploads.has_waiting() {
-            true => &mut scratch[..SHORT_READ_BYTES],
-            false => scratch,
-        };
         for _ in 0..READS_PER_ITERATION {
+            let scratch = match self.lacks_room_for_requests() {
+                true => &mut scratch[..self.sessions.meter.allowance().short_read_bytes()],
+                false => &mut *scratch,
+            };
             let Some(client) = self.sessions.clients.get_mut(id) else {
                 return;
             };

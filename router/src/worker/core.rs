@@ -39,6 +39,7 @@ use crate::worker::sessions::follower::Follower;
 use crate::worker::sessions::meter::Meter;
 use crate::worker::sessions::multiget_keys::{Batch, Expected};
 use crate::worker::sessions::samples::Tally;
+use crate::worker::sessions::session::Wait;
 
 /// A worker that has not run for this long was idle or paused.
 pub(super) const GAP_MIN_MICROS: u64 = 50_000;
@@ -49,6 +50,8 @@ pub(super) struct ClientMemory {
     /// When to look for stalled clients. It is set while clients wait for memory.
     pub(super) check_at: Option<Micros>,
     pub(super) reported_at: Option<Micros>,
+    /// The size of the long writes that run as tasks.
+    pub(super) task_bytes: usize,
 }
 
 /// The servers for which requests wait, and the clients that are paused for one.
@@ -100,6 +103,8 @@ pub(crate) struct Core {
     pub(super) writing: Option<ServerId>,
     /// The client whose `noreply` request is being routed.
     pub serving: Option<ClientId>,
+    /// Set while the requests of a client that has [abandoned](super::abandoned) them are dispatched.
+    pub(super) abandoned: Option<Wait>,
     pub(super) clean_up: Rc<CleanUp>,
     /// The task that runs the next batch of `clean_up`.
     pub(super) cleaner: Option<TaskId>,
@@ -153,7 +158,12 @@ impl Core {
             follower: Follower::new(&shared.registry, &counters),
             is_line_whole: false,
         };
-        let limit_bytes = usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX);
+        let mut limit_bytes = usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX);
+        if shared.settings.member.is_some() {
+            // A member's part can be a few large values. The second half is for those that exceed their share, for the
+            // buffers of server connections, and for the gaps that all these leave in the heap.
+            limit_bytes /= 2;
+        }
         let meter = Meter::new(
             limit_bytes,
             Arc::clone(&counters),
@@ -190,6 +200,7 @@ impl Core {
             client_memory: ClientMemory::default(),
             writing: None,
             serving: None,
+            abandoned: None,
             cleaner: None,
             overwrites: Overwrites::default(),
             own_writes: OwnWrites::default(),

@@ -33,6 +33,8 @@ pub(crate) struct Listeners {
     pub tcp: Vec<std::net::TcpListener>,
     pub tls: Vec<std::net::TcpListener>,
     pub unix: Option<UnixListener>,
+    /// Whether the service manager has kept some of them during a restart.
+    pub are_from_former_process: bool,
 }
 
 /// Opens `count` listening sockets on `addr`. With port 0, the first gets a free port and the others use the

@@ -5,6 +5,7 @@
 //! sockets, polls its tasks, and then writes to servers and to clients. Requests that arrive together are
 //! therefore sent together.
 
+mod abandoned;
 mod attempts;
 #[cfg(test)]
 mod audit;
@@ -48,9 +49,10 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
+use crate::net::accept_queues::{self, AcceptQueues};
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::net::socket::Socket;
-use crate::net::timer::Timer;
+use crate::net::timer::{PAUSE_MIN, Timer};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
@@ -108,6 +110,9 @@ pub(crate) struct Worker {
     listener: Vec<TcpListener>,
     unix: Option<UnixListener>,
     tls: Vec<TcpListener>,
+    /// The clients from before the start, and the wait that makes no difference to them.
+    before_start: AcceptQueues,
+    harmless_wait: Duration,
     listener_waker: (Arc<SocketWaker>, Waker),
     accept_again: Option<Micros>,
     /// Whether the last attempt to accept a client failed. The error is then already logged.
@@ -150,7 +155,7 @@ impl WorkerHandle {
     #[cfg(test)]
     pub(crate) fn accept_simulated(&self, client: host::simulation::Stream) {
         self.send(Control::Simulated(client, |core, socket| {
-            core.accept_client(socket, None)
+            core.accept_client(socket, None);
         }));
     }
 
@@ -204,6 +209,13 @@ impl Worker {
         let worker = Self {
             core,
             started: clock::now(),
+            before_start: AcceptQueues::new(&listeners.tcp, listeners.unix.as_ref())?,
+            // A restart is a pause, however late a client has come. The client that activates a socket unit meets none.
+            harmless_wait: if listeners.are_from_former_process {
+                Duration::ZERO
+            } else {
+                PAUSE_MIN
+            },
             listener: listeners
                 .tcp
                 .into_iter()
@@ -386,7 +398,10 @@ impl Worker {
                     self.accept();
                     self.draining = true;
                     self.listener.clear();
-                    self.unix = None;
+                    self.before_start = AcceptQueues::default();
+                    if let Some(unix) = self.unix.take() {
+                        accept_queues::note_stop(&unix);
+                    }
                     self.tls.clear();
                     self.core.clean_up.hurry(self.core.now);
                     let all = self.core.sessions.clients.iter().map(|(id, _)| id).collect();
@@ -413,13 +428,23 @@ impl Worker {
             listener,
             unix,
             tls,
+            before_start,
+            harmless_wait,
             core,
             accept_fails,
             ..
         } = self;
         let mut cx = Context::from_waker(&self.listener_waker.1);
         for _ in 0..ACCEPTS_PER_ITERATION {
-            let accepted = match next_client(listener, unix.as_ref(), tls, &mut cx) {
+            let next = match before_start.accept() {
+                Ok(Some(waiting)) => {
+                    core.accept_waiting(waiting, *harmless_wait);
+                    continue;
+                }
+                Ok(None) => next_client(listener, unix.as_ref(), tls, &mut cx),
+                Err(error) => Poll::Ready(Err(error)),
+            };
+            let accepted = match next {
                 Poll::Ready(Ok((Accepted::Tls(stream), peer))) => match core.settings.tls.accept(stream) {
                     Some(session) => Poll::Ready(Ok((Socket::Tls(Box::new(session)), peer))),
                     None => continue,
@@ -435,7 +460,9 @@ impl Worker {
                     }
                     return;
                 }
-                Poll::Ready(Ok((socket, peer))) => core.accept_client(socket, peer),
+                Poll::Ready(Ok((socket, peer))) => {
+                    core.accept_client(socket, peer);
+                }
                 Poll::Ready(Err(error)) if is_per_connection_error(&error) => {}
                 Poll::Ready(Err(error)) => {
                     // Log only once, because the accept is retried ten times per second.

@@ -291,6 +291,7 @@ impl RequestSink for Core {
             client.writes.begin(key, request.wire.len());
             self.writers
                 .insert(id.index(), (client.id, key.clone(), request.wire.len()));
+            self.client_memory.task_bytes += self.task_bytes_of(request.wire.len());
         }
     }
 
@@ -339,6 +340,7 @@ impl RequestSink for Core {
         let Some((client, key, len_bytes)) = self.writers.remove(&id.index()) else {
             return;
         };
+        self.client_memory.task_bytes -= self.task_bytes_of(len_bytes);
         if (self.sessions.clients.get_mut(client)).is_some_and(|client| client.end_write(&key, len_bytes)) {
             self.sessions.mark(client);
         }

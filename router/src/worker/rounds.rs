@@ -80,6 +80,10 @@ impl Readers {
 
     /// Serves the ready clients that a round can read, and removes them from the list.
     fn serve_round(&mut self, core: &mut Core, scratch: &mut [u8]) {
+        let read_bytes = match core.lacks_room_for_requests() {
+            true => core.sessions.meter.allowance().short_read_bytes().min(READ_BYTES),
+            false => READ_BYTES,
+        };
         let Some(ring) = &mut core.ring else { return };
         if self.rooms.is_empty() {
             self.rooms = vec![0; TRANSFERS_MAX * ROOM_BYTES];
@@ -95,7 +99,7 @@ impl Readers {
                 && let Some(room) = free.next()
             {
                 round.push(id);
-                transfers.push((socket, &mut room[..READ_BYTES]));
+                transfers.push((socket, &mut room[..read_bytes]));
             } else {
                 self.ready[left] = index;
                 left += 1;
@@ -106,7 +110,7 @@ impl Readers {
         drop(transfers);
         for (number, &id) in round.iter().enumerate() {
             let bytes = received.of(number).map(|length| &rooms[number][..length]);
-            let taken = core.contain(|core| core.take_received(id, bytes, scratch));
+            let taken = core.contain(|core| core.take_received(id, bytes, read_bytes, scratch));
             if taken.is_err() {
                 core.close_client_for_bug(id);
             }
@@ -117,7 +121,13 @@ impl Readers {
 impl Core {
     /// Dispatches the requests that a round has read from a client.
     #[inline]
-    fn take_received(&mut self, id: ClientId, received: io::Result<&[u8]>, scratch: &mut [u8]) {
+    fn take_received(
+        &mut self,
+        id: ClientId,
+        received: io::Result<&[u8]>,
+        asked_bytes: usize,
+        scratch: &mut [u8],
+    ) {
         let bytes = match received {
             Ok(bytes @ [_, ..]) => bytes,
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return self.client_gone(id, &error),
@@ -130,7 +140,7 @@ impl Core {
         invariant!(readable(client).is_some());
         client.ready.taken();
         self.batch_delay.sent(&mut client.sent_in);
-        let is_drained = bytes.len() < READ_BYTES && {
+        let is_drained = bytes.len() < asked_bytes && {
             let mut cx = Context::from_waker(&client.waker);
             matches!(
                 client.socket.note_drained(&mut cx, bytes.len()),

@@ -52,6 +52,7 @@ fn a_machine_alone_needs_nothing_keeps_its_items_and_is_emptied_when_it_joins() 
     let (code, said) = run(&words(&format!("init --router {admin}")));
     assert!(code == 2 && said.contains("needs no `hearth init`"), "{said}");
     let mut client = Client::behind_router(member.addr());
+    assert_eq!(client.stats("settings")["item_size_max"], "1048576");
     store(&mut client, "0");
     assert_eq!(
         (client.ask("flush_all"), hits(&mut client, "0")),

@@ -1,5 +1,6 @@
 //! `hearth serve`: the same line on each machine makes a cluster, whose membership follows the machines.
 
+mod abandoned;
 mod console;
 mod defaults;
 mod forecasts;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tests::client::Client;
 use tests::process::{Process, Program};
-use tests::{eventually, ports};
+use tests::{eventually, ports, scrape};
 
 use super::site::{Site, TIMEOUT, run, start, stop, store, words};
 use crate::manual::root;
@@ -17,6 +17,8 @@ use crate::manual::root;
 fn a_server_names_a_full_file_system_and_grows_again_when_it_has_room() {
     let site = Site::new(&[]);
     let (tmpfs, port) = (site.path("tmpfs"), ports::unused().to_string());
+    let admin = ports::unused_address();
+    let shortage = |cause| scrape::sum(&scrape::metrics(admin), "cache_node_memory_shortage", &[cause]);
     fs::create_dir(&tmpfs).expect("a directory");
     let with_tmpfs = || {
         let mut command = Command::new("unshare");
@@ -40,7 +42,7 @@ fn a_server_names_a_full_file_system_and_grows_again_when_it_has_room() {
     let mut command = with_tmpfs();
     command.arg(Program::CacheNode.locate().expect("built"));
     command.args(words(&format!(
-        "-l 127.0.0.1 -p {port} -v -t 1 -m 16 --persist {tmpfs}/items"
+        "-l 127.0.0.1 -p {port} --admin {admin} -v -t 1 -m 16 --persist {tmpfs}/items"
     )));
     let server = Killed(command.stderr(log).spawn().expect("it starts"));
     let address = format!("127.0.0.1:{port}");
@@ -70,10 +72,11 @@ fn a_server_names_a_full_file_system_and_grows_again_when_it_has_room() {
     logs("no space is left");
     let (code, said) = status();
     assert!(code == 1 && said.contains("no space is left"), "{said}");
+    assert_eq!(["no_space", "no_memory"].map(shortage), [1.0, 0.0]);
 
     fs::remove_file(other).expect("removed");
     logs("can grow to its memory limit again");
-    assert_eq!(kept_of_4_mb(), 400);
+    assert_eq!((kept_of_4_mb(), shortage("no_space")), (400, 0.0));
     let (code, said) = status();
     assert_eq!(code, 0, "{said}");
 }
@@ -268,6 +271,10 @@ fn a_full_disk_is_reported_and_its_reserve_takes_the_pending_deletes() {
     let logs = format!("/proc/{}/root{state}/logs", member.0.id());
     fs::write(logs, vec![0; 8 << 20]).expect_err("the file system is full");
     site.status_says(3, 1, &["disk of web2 is full"]);
+    for (machine, is_full) in [(2, 1.0), (3, 0.0)] {
+        let metrics = scrape::metrics(site.admin(machine).parse().expect("an address"));
+        assert_eq!(metrics["router_state_disk_full"], is_full);
+    }
     site.crash(3);
     store(&mut client, "2");
 }

@@ -96,6 +96,7 @@ pub(crate) fn parse_with_additions(
         settings.persist = Some(foreign::beside_memory_file(path, option, &mut ignored));
     }
     additions.jitters_unix_times = settings.ttl_jitter_absolute.unwrap_or(false);
+    additions.has_connection_memory = settings.connection_memory.is_some();
     let config = settings.check();
     let config = Box::new(config.map_err(|error| match &file {
         Some(file) => file.locate(error, &given),

@@ -41,6 +41,77 @@ tests:
               description: "Clients that use only this router have no cache. All their reads go to the database."
               runbook_url: "ops/runbook/RouterDown.md"
 
+  # A dead member and a dead separate server each page once. A further server that routers cannot reach pages too.
+  - interval: 15s
+    input_series:
+      - series: 'up{job="router", cluster="main", instance="web2:9311"}'
+        values: '1 1 0x20'
+      - series: 'router_server_state{cluster="main", instance="web1:9311", server="web2", state="hard_tko"}'
+        values: '0 1x21'
+      - series: 'router_server_state{cluster="main", instance="web1:9311", server="web3", state="soft_tko"}'
+        values: '0x12 1x9'
+      - series: 'up{job="cache-node", cluster="other", instance="a:1"}'
+        values: '1 1 0x20'
+      - series: 'router_server_state{cluster="other", instance="r:1", server="a", state="hard_tko"}'
+        values: '0 1x21'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ServerGivenUp
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: ServerGivenUp
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: main, server: web2 }
+            exp_annotations:
+              summary: "Server web2 is down for a router."
+              description: "The server refused connections or timed out. The router uses it again when it answers a probe."
+              runbook_url: "ops/runbook/ServerGivenUp.md"
+          - exp_labels: { severity: critical, cluster: main, server: web3 }
+            exp_annotations:
+              summary: "Server web3 is down for a router."
+              description: "The server refused connections or timed out. The router uses it again when it answers a probe."
+              runbook_url: "ops/runbook/ServerGivenUp.md"
+
+  # A full disk, and servers that are refused memory.
+  - interval: 15s
+    input_series:
+      - series: 'router_state_disk_full{cluster="main", instance="a:1"}'
+        values: '0 0 1x10'
+      - series: 'cache_node_memory_shortage{cluster="main", instance="a:1", cause="no_space"}'
+        values: '0 0 1x10'
+      - series: 'cache_node_memory_shortage{cluster="main", instance="a:1", cause="no_memory"}'
+        values: '0x12'
+      - series: 'cache_node_memory_shortage{cluster="main", instance="b:1", cause="no_memory"}'
+        values: '0 0 1x10'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: DiskFull
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: DiskFull
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: main, instance: "a:1" }
+            exp_annotations:
+              summary: "The disk with the state directory of a:1 is full or read-only."
+              description: "Its writes can fail when another machine stops. Do not restart another machine until it has room."
+              runbook_url: "ops/runbook/DiskFull.md"
+      - eval_time: 1m
+        alertname: ServerLacksMemory
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: ServerLacksMemory
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: main, instance: "a:1", cause: no_space }
+            exp_annotations:
+              summary: "a:1 evicts items below its -m, because the file system of its items is full."
+              description: "Evicted replicas are not refilled. Do not restart another server until it has room."
+              runbook_url: "ops/runbook/ServerLacksMemory.md"
+          - exp_labels: { severity: warning, cluster: main, instance: "b:1", cause: no_memory }
+            exp_annotations:
+              summary: "b:1 evicts items below its -m, because the system refuses it more memory."
+              description: "Evicted replicas are not refilled. Do not restart another server until it has room."
+              runbook_url: "ops/runbook/ServerLacksMemory.md"
+
   # 90 % for 80 minutes, then 50 %.
   - interval: 15s
     input_series:

@@ -25,6 +25,7 @@ use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::Core;
+use crate::worker::sessions::session::Wait;
 
 /// The error text for a denied `flush_all`, as in mcrouter. The log explains how to allow it.
 pub(super) const DENIED: &[u8] = b"Command disabled";
@@ -79,6 +80,11 @@ impl Core {
             _ => None,
         };
         let request = OwnedRequest::flush_all(flush);
+        if self.abandoned == Some(Wait::Long) {
+            let refusal = fixed::route(Reply::server_error("the request has waited too long"));
+            walk::begin(self, &refusal, &RequestRef::from(&Rc::new(request)), to, false);
+            return;
+        }
         if let Some(client) = self.sessions.clients.get_mut(id) {
             client.note_write(b"", !matches!(to, ReplyTo::Discard));
         }

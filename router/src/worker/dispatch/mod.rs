@@ -50,6 +50,9 @@ impl Core {
     pub(crate) fn requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         if let Some(client) = self.sessions.clients.get_mut(id) {
+            if client.waited_for_start.is_some() {
+                return self.requests_after_wait(id, input);
+            }
             if let Some(lock) = &mut client.lock {
                 lock.note_request(self.now);
             }
@@ -92,6 +95,7 @@ impl Core {
                     }
                     if let Request::Arith(first) = request
                         && self.has_waited(id)
+                        && self.abandoned.is_none()
                         && let Some(joined) = self.join_increments(id, first, &input[used..])
                     {
                         used += joined;

@@ -68,6 +68,9 @@ impl Core {
         request: &RequestRef<'_>,
         (to, quiet): (ReplyTo, bool),
     ) {
+        if self.is_abandoned(request, (to, quiet)) {
+            return self.refuse(request, (to, quiet));
+        }
         let held = may_wait.then(|| self.behind_gets(id, root, request)).flatten();
         if !request.op.is_get() {
             return self.begin_write((id, held.is_some()), root, request, (to, quiet));

@@ -14,6 +14,10 @@ use super::reservations::Room;
 const SHARE_BYTES: (usize, usize) = (256 << 10, 5 << 20);
 /// A client's share is this part of the free memory.
 const SHARE_PART: usize = 8;
+/// The least and the most that is read from a client at once while long requests wait for memory.
+const SHORT_READ_BYTES: (usize, usize) = (512, 16 << 10);
+/// Within these bounds, the last eighth has room for so many clients that wait.
+const WAITING_CLIENTS: usize = 1024;
 /// A client may always hold this much.
 pub(super) const ALWAYS_KEPT_BYTES: usize = 16 << 10;
 
@@ -45,6 +49,11 @@ impl Allowance {
         self.share_bytes
     }
 
+    /// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
+    pub(crate) fn short_read_bytes(&self) -> usize {
+        (self.limit_bytes / 8 / WAITING_CLIENTS).clamp(SHORT_READ_BYTES.0, SHORT_READ_BYTES.1)
+    }
+
     /// How many more bytes a client may get that holds `held_bytes`. The last value may exceed that. Sizes vary, so a
     /// client may hold more than its share.
     pub(super) fn room_of(&self, held_bytes: usize) -> usize {
@@ -59,7 +68,7 @@ impl Allowance {
         self.part_bytes(5, request_bytes).checked_sub(self.held_bytes)
     }
 
-    /// The room for long requests, while `waiting_bytes` of earlier ones wait for their servers, and `dropped_bytes`
+    /// The room for long requests, while earlier ones take `waiting_bytes` on their way to the servers, and `dropped_bytes`
     /// are reserved for dropped values.
     pub(crate) fn room_for_requests(&self, waiting_bytes: usize, dropped_bytes: usize) -> Room {
         self.part_bytes(1, self.held_bytes + dropped_bytes)

@@ -64,6 +64,13 @@ pub(crate) struct Sender {
     pub prefix: Bytes,
 }
 
+/// How long a connection has [waited for the router's start](crate::worker::abandoned).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Short,
+    Long,
+}
+
 /// A connected client.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -82,6 +89,8 @@ pub(crate) struct Client {
     pub has_waited: bool,
     /// Whether the next request has waited for the clearing of its keys. It does so only once.
     pub has_awaited_clearing: bool,
+    /// Set until the requests that the client has sent before the router's start are dispatched.
+    pub waited_for_start: Option<Wait>,
     /// The memory for the long request at the start of the input.
     upload: Reservation,
     pub dropped: Dropped,
@@ -137,6 +146,7 @@ impl Client {
             memory: Booking::default(),
             has_waited: false,
             has_awaited_clearing: false,
+            waited_for_start: None,
             upload: Reservation::None,
             dropped: Dropped::default(),
             rest: None,
