@@ -27,7 +27,7 @@ class Project:
         options += [f"--env={variable}={value}" for variable, value in service.get("environment", {}).items()]
         options += [f"--volume={self.name}_{volume}" for volume in service.get("volumes", [])]
         options += [f"--entrypoint={json.dumps(service['entrypoint'])}"] if "entrypoint" in service else []
-        options += [f"--{key.replace('_', '-')}={service[key]}" for key in ("hostname", "shm_size") if key in service]
+        options += [f"--hostname={service['hostname']}"] if "hostname" in service else []
         return self.engine.start([*options, IMAGE, *service.get("command", [])], self.addresses[name])
 
     def up(self, name: str) -> Container:
@@ -70,15 +70,16 @@ def a_server_leaves_the_replicated_cluster_without_lost_keys(engine: Engine) -> 
     remove_a_server(engine, "replicated")
 
 
-def three_members_stay_one_cluster_when_their_addresses_shift(engine: Engine) -> None:
+def three_members_keep_their_items_and_stay_one_cluster_when_their_addresses_shift(engine: Engine) -> None:
     project, names = Project(engine, "members"), ["cache1", "cache2", "cache3"]
 
-    def has_one_cluster(members: list[Container], value: bytes) -> None:
+    def has_one_cluster(members: list[Container], value: bytes, kept: bytes = b"") -> None:
         for member in members:
             wait("all is well", lambda: member.attempt("hearth", "status").returncode == 0)  # noqa: B023
             member.execute(*project.services["cache1"]["healthcheck"]["test"][1:])
             assert "outlast a restart" not in member.log()
         client = Client(members[0].address)
+        assert not kept or client.get(*KEYS) == [kept] * len(KEYS)
         assert all(client.set(key, value) == b"STORED" for key in KEYS)
         assert all(Client(member.address).get(*KEYS) == [value] * len(KEYS) for member in members)
         for member in members:
@@ -91,6 +92,9 @@ def three_members_stay_one_cluster_when_their_addresses_shift(engine: Engine) ->
     members = list(map(project.start, names))
     wait("the cluster is founded", lambda: members[0].attempt("hearth", "init").returncode == 0)
     has_one_cluster(members, b"first")
+    # New containers on the same volumes, as after `down` and `up`. The file gives each the address that it had.
+    assert len({project.services[name]["networks"]["default"]["ipv4_address"] for name in names}) == len(names)
+    has_one_cluster(list(map(project.start, names)), b"again", kept=b"first")
     shifted = [*(project.addresses[name] for name in names[1:]), engine.new_address()]
     project.addresses.update(zip(names, shifted, strict=True))
     has_one_cluster(list(map(project.start, names)), b"second")
@@ -99,5 +103,5 @@ def three_members_stay_one_cluster_when_their_addresses_shift(engine: Engine) ->
 TESTS = [
     a_server_leaves_the_sharded_cluster_without_lost_keys,
     a_server_leaves_the_replicated_cluster_without_lost_keys,
-    three_members_stay_one_cluster_when_their_addresses_shift,
+    three_members_keep_their_items_and_stay_one_cluster_when_their_addresses_shift,
 ]

@@ -78,7 +78,7 @@ fn clients_connect_on_both_loopback_addresses_and_on_each_of_a_list() {
 }
 
 #[test]
-fn the_compose_file_gives_a_member_valid_options_and_room_for_its_items() {
+fn the_compose_file_gives_a_member_valid_options_and_a_volume_for_its_items() {
     let text = fs::read_to_string(ops().join("docker/members.yml")).expect("a compose file");
     let value = |name| {
         text.lines()
@@ -87,8 +87,10 @@ fn the_compose_file_gives_a_member_valid_options_and_room_for_its_items() {
     };
     let command: Vec<String> = serde_json::from_str(value("command: ")).expect("a list");
     let after = |option| &command[1 + command.iter().position(|word| word == option).expect(option)];
-    let mebibytes = |text: &str| text.trim_end_matches('m').parse::<u64>().expect("a number");
-    assert!(mebibytes(value("shm_size: ")) * 8 >= mebibytes(after("-m")) * 9);
+    assert!(
+        after("--persist").starts_with(after("--state")),
+        "only the volume outlasts a container"
+    );
     assert!(
         after("--join")
             .split(',')
