@@ -40,7 +40,7 @@ pub(super) enum Outage {
 
 impl OutagePlan {
     pub(super) fn draw(seed: u64) -> Self {
-        let mut dice = Dice(seed ^ 0x007A_6E5);
+        let mut dice = Dice(seed ^ 0x0007_A6E5);
         let members = dice.pick(&[2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 11]);
         let other = Victim::Other(dice.below(members));
         let lasts = Duration::from_millis(200) + dice.millis_up_to(4800);

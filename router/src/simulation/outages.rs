@@ -1,9 +1,9 @@
 //! The tests that run short outages of one member from seeds. They take `SEEDS`, `TRACE` and `WITHOUT` like the others.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::ops::Range;
 use std::sync::mpsc::channel;
+use std::{env, fs};
 
 use host::simulation::Setup;
 
@@ -15,7 +15,10 @@ use super::tests::{passes, seeds_or};
 use super::users::Limit;
 
 /// Each line has a rule, and a seed whose plan fails without it.
-const RULE_PLANS: &str = include_str!("rule_plans/outages.txt");
+const RULE_PLANS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/src/simulation/rule_plans/outages.txt"
+);
 /// How many timings of a rule's plan are tried. A change of the code seldom does more than shift them.
 const TIMINGS: u64 = 100;
 
@@ -77,7 +80,8 @@ fn forty_more_seeds_of_outages_keep_the_promises() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn the_plan_of_each_rule_for_outages_fails_without_it() {
-    let lines = RULE_PLANS.lines().filter(|line| !line.starts_with('#'));
+    let plans = fs::read_to_string(RULE_PLANS).unwrap();
+    let lines = plans.lines().filter(|line| !line.starts_with('#'));
     let unnoticed = side_by_side(lines, |line| {
         let (rule, seed) = line.split_once(' ').expect("a rule and a seed");
         let plan = OutagePlan::draw(seed.parse().expect("a seed"));
@@ -89,7 +93,9 @@ fn the_plan_of_each_rule_for_outages_fails_without_it() {
             let is_broken = |without| !run(&plan, without, false).0.broken.is_empty();
             is_broken(Some(rule.to_owned())) && !is_broken(None)
         };
-        (!(0..TIMINGS).any(needs_rule)).then_some(rule)
+        let timing = (0..TIMINGS).position(needs_rule);
+        println!("without {rule}, the first timing that fails is {timing:?}");
+        timing.is_none().then_some(rule)
     });
     let unnoticed = Vec::from_iter(unnoticed.into_iter().flatten());
     assert!(
