@@ -24,6 +24,7 @@ mod selections;
 
 mod clients;
 mod fetches;
+mod first_hits;
 mod flash_tier;
 mod forgetting;
 mod log;

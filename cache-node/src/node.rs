@@ -21,6 +21,7 @@ use crate::directories::{self, FolderError, Identity, Moment, Opened};
 use crate::discovery::Discovery;
 use crate::drives::Drives;
 use crate::fencing::Registry;
+use crate::first_hits::FirstHits;
 use crate::flash_tier;
 use crate::forgetting::Forgetting;
 use crate::latency::Latency;
@@ -85,6 +86,7 @@ pub(crate) struct Node {
     /// Samples how soon keys are read again, to forecast the hit rate at other memory limits.
     pub(crate) reuse: Reuse,
     pub(crate) miss_reasons: MissReasons,
+    pub(crate) first_hits: FirstHits,
     /// Set by `lru_crawler enable` and `disable`, and reported in `stats settings`.
     pub(crate) crawler_enabled: AtomicBool,
     /// The level last set by the `verbosity` command.
@@ -233,6 +235,7 @@ impl Node {
         let connection_memory = ConnectionMemory::new(config.connection_memory_bytes);
         let node = Self {
             miss_reasons: MissReasons::new(store.seconds(now)),
+            first_hits: FirstHits::default(),
             store,
             flash,
             directory: persist,

@@ -10,6 +10,24 @@ use tracing::warn;
 pub use crate::admin::Reports;
 use crate::config::{Additions, Config, Detach, Invocation, container, parse_with_additions};
 use crate::net::{self, StartError};
+use crate::store::{Item, Seconds, Store};
+
+/// The use of an item that a refill or a migration passes on to its copy. `None` if it is not in use.
+#[must_use]
+pub fn turns_left(item: &Item<'_>) -> Option<u8> {
+    item.turns_left()
+}
+
+/// Gives a copy the [`turns_left`] of its original.
+pub fn take_over_use(store: &Store, key: &[u8], turns: u8, now: Seconds) {
+    store.take_over_use(store.lookup(key), turns, None, now);
+}
+
+/// Whether the hit that has found `item` is one for which routers protect the key's other replicas.
+#[must_use]
+pub fn is_first_hit(item: &Item<'_>) -> bool {
+    item.reads() == 0
+}
 
 /// A valid command line.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ pub(crate) fn get(cx: &Context<'_>, key: &[u8], read: Read, visit: impl FnOnce(&
     let lookup = cx.store().lookup(key);
     let found = cx.read(lookup, read, |item| {
         let item = item?;
+        cx.note_hit(key, &item);
         visit(&item);
         Some(Found::of(&item))
     });
@@ -102,7 +103,15 @@ impl Lease<'_> {
     pub(crate) fn is_routers_own(&self) -> bool {
         let letters = self.flags.iter().map(|flag| flag.letter);
         let letters = letters.filter(|letter| !matches!(letter, b'b' | b'u'));
-        matches!(&Vec::from_iter(letters)[..], b"f" | b"cfs" | b"cfst" | b"tfcv")
+        matches!(
+            &Vec::from_iter(letters)[..],
+            b"f" | b"cfs" | b"cfsO" | b"cfst" | b"tfcv" | b"tfcvhO" | b"fh"
+        )
+    }
+
+    /// Whether this is a client's read that counts as a use. A router sends one with a new exptime to all replicas.
+    fn is_use_of_one_replica(&self) -> bool {
+        matches!(self.read, Read::Plain | Read::WithCas) && self.touch.is_none() && !self.is_routers_own()
     }
 }
 
@@ -113,6 +122,12 @@ pub(crate) fn lease(
     request: &Lease<'_>,
     mut visit: impl FnMut(&Item<'_>, bool),
 ) -> Outcome {
+    let mut visit = |item: &Item<'_>, has_won| {
+        if cx.node.first_hits.wants(item, cx.at) && request.is_use_of_one_replica() {
+            cx.node.first_hits.add(request.key);
+        }
+        visit(item, has_won);
+    };
     let lookup = cx.store().lookup(request.key);
     let may_change = request.touch.is_some() || request.vivify.is_some() || request.recache.is_some();
     let first_look = if may_change {

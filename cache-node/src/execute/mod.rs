@@ -194,6 +194,14 @@ impl Context<'_> {
         self.node.miss_reasons.read(lookup.key, self.at, held);
     }
 
+    /// Lists the key for the routers if this is a [first hit](crate::first_hits) of a client's get.
+    #[inline(always)]
+    pub(crate) fn note_hit(&self, key: &[u8], item: &Item<'_>) {
+        if self.node.first_hits.wants(item, self.at) {
+            self.node.first_hits.add(key);
+        }
+    }
+
     /// Finds out why a get of `key` has missed.
     #[inline]
     pub(crate) fn missed(&self, key: &[u8]) {

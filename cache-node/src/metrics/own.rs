@@ -57,6 +57,15 @@ fn store(page: &mut Exposition, s: &Sample<'_>) {
         counter "cache_node_ttls_jittered_total" = s.totals.ttls_moved, "TTLs that --ttl-jitter changed.";
         counter "cache_node_ttl_jitter_seconds_total" = s.totals.ttl_moved_seconds, "Sum of all changes to TTLs by --ttl-jitter, in seconds. Shorter and longer TTLs both add to it.";
     }
+    page.metric(
+        "cache_node_idle_eviction_seconds",
+        "gauge",
+        "Time without use after which an item that was in use gets evicted, as the median of the latest such evictions. It has no value while there are none.",
+    );
+    let store = &s.node.store;
+    if let Some(seconds) = store.idle_eviction_seconds(store.seconds(s.node.now())) {
+        page.record(&[], seconds);
+    }
 }
 
 /// Writes the flash tier's metrics. They are all zero without `--flash`.

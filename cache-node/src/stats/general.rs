@@ -62,6 +62,12 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     if let Some(shortage) = node.store.shortage() {
         lines.line("hearth_memory_shortage", shortage.name());
     }
+    if let Some(seconds) = node.store.idle_eviction_seconds(node.store.seconds(node.now())) {
+        lines.line("hearth_idle_eviction_seconds", seconds);
+    }
+    if node.config.dump_enabled {
+        lines.line("hearth_first_hits", 1);
+    }
     // Routers would take each refused command in `cmd_flush` for a loss of all items.
     if !node.config.flush_enabled {
         lines.line("hearth_flush_disabled", 1);

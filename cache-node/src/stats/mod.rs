@@ -3,6 +3,7 @@
 
 mod classes;
 mod connections;
+mod first_hits;
 mod flash;
 mod forecast;
 mod general;
@@ -13,6 +14,7 @@ mod settings;
 use bytes::BytesMut;
 
 pub(crate) use connections::{Connections, tcp_name};
+pub(crate) use first_hits::first_hits;
 pub(crate) use sample::sample;
 
 use crate::node::Node;

@@ -277,6 +277,8 @@ impl Store {
             source: Source::Detached {
                 cas: item.cas(),
                 size_bytes: item.size_bytes(),
+                reads: item.reads(),
+                queue: item.queue(),
             },
         };
         let _pin = Pin::new(lock, &mut shard, row);
@@ -458,6 +460,25 @@ impl Store {
         }
         sum.limit_bytes = self.limit_bytes.load(Ordering::Relaxed);
         sum
+    }
+
+    /// Gives a copy the use that its original has had: its [`Item::turns_left`], and the seconds since its last access.
+    pub(crate) fn take_over_use(&self, key: Lookup<'_>, turns: u8, idle_seconds: Option<u32>, now: Seconds) {
+        let mut shard = self.shard(key.hash).lock();
+        shard.take_over_use(key, turns, idle_seconds, now.0);
+    }
+
+    /// After how many seconds without use an item that was in use gets evicted: the median of the latest such
+    /// evictions. `None` while there are none.
+    pub(crate) fn idle_eviction_seconds(&self, now: Seconds) -> Option<u32> {
+        let mut seconds = Vec::new();
+        for shard in &self.shards {
+            seconds.extend_from_slice(shard.0.lock().idle_times(now.0));
+        }
+        let middle = seconds.len().checked_sub(1)? / 2;
+        let (_shorter, median, _longer) = seconds.select_nth_unstable(middle);
+        // The store's clock has whole seconds.
+        Some((*median).max(1))
     }
 
     /// Changes the memory limit at run time. A lower limit is reached gradually, by evicting during writes

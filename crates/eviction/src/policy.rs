@@ -65,6 +65,12 @@ const LOOP_ABOVE: f64 = 0.6;
 /// Added to each item's size, for its entry in the index.
 const INDEX_BYTES: u64 = 14;
 
+/// Whether an item is so much smaller than the mean that it can reach the main queue without a read.
+#[must_use]
+pub fn may_stay_unread(bytes: u64, mean_bytes: u64) -> bool {
+    ((bytes + INDEX_BYTES) as f64) < (mean_bytes + INDEX_BYTES) as f64 * SPARED_BELOW.0
+}
+
 /// The number of age steps of a remembered evicted key ([`Ghost`]). A key passes all steps while the cache
 /// evicts as many items as it holds.
 pub const GHOST_AGES: u32 = 8;

@@ -24,7 +24,8 @@ pub(crate) enum DumpFormat {
     Meta,
     /// `mg KEY`, ready to be sent as a request. Binary keys are in base64.
     MetaGet,
-    /// The fields of `metadump` that a router needs for a copy.
+    /// The fields of `metadump` that a router needs for a copy. A key that is in use also has `turns=`,
+    /// which the router passes on to the copy.
     Short,
 }
 
@@ -75,6 +76,7 @@ struct Line<'a> {
     accessed: u64,
     cas: u64,
     fetched: bool,
+    turns_left: Option<u8>,
     size_bytes: u64,
     flags: u32,
 }
@@ -125,6 +127,7 @@ impl Dump {
                 accessed: unix(item.last_access),
                 cas: item.cas(),
                 fetched: item.fetched,
+                turns_left: item.turns_left(),
                 size_bytes: u64::from(item.size_bytes()),
                 flags: item.flags,
             });
@@ -186,6 +189,7 @@ impl<'a> Line<'a> {
             accessed: unix(attributes.accessed),
             cas: attributes.cas,
             fetched: store::was_read(attributes),
+            turns_left: store::was_read(attributes).then_some(0),
             size_bytes: (key.len() + len) as u64,
             flags: attributes.flags,
         }
@@ -218,11 +222,14 @@ fn short_line(out: &mut BytesMut, line: &Line<'_>) {
     percent_encode(out, line.key);
     out.extend_from_slice(b" la=");
     protocol::encode::number(out, line.accessed);
-    out.extend_from_slice(if line.fetched {
-        b" fetch=yes cls=1 size="
-    } else {
-        b" cls=1 size="
-    });
+    if line.fetched {
+        out.extend_from_slice(b" fetch=yes");
+    }
+    if let Some(turns) = line.turns_left {
+        out.extend_from_slice(b" turns=");
+        protocol::encode::number(out, turns.into());
+    }
+    out.extend_from_slice(b" cls=1 size=");
     protocol::encode::number(out, line.size_bytes);
     out.extend_from_slice(b"\n");
 }

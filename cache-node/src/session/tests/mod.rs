@@ -7,6 +7,7 @@ mod expiry;
 mod fencing;
 mod flash;
 mod flash_history;
+mod in_use;
 mod limits;
 mod meta;
 mod selection;

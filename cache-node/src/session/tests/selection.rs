@@ -24,7 +24,7 @@ fn a_list_has_only_the_selected_keys_and_counts_all() {
     talk.text("set a1 0 0 1\r\nx\r\nset b1 0 0 1\r\nx\r\nget a1\r\n");
     let list = on_prefix(&mut talk, "a", "list");
     assert!(
-        list.starts_with("key=a1 la=1700000000 fetch=yes cls=1 size="),
+        list.starts_with("key=a1 la=1700000000 fetch=yes turns=0 cls=1 size="),
         "{list}"
     );
     assert!(

@@ -64,6 +64,7 @@ fn stats(cx: &Context<'_>, args: &[u8], out: &mut BytesMut) -> Option<Next> {
         b"detail" => return detail(cx, words.next(), out),
         b"cachedump" => return cachedump(cx, words.next(), words.next(), out),
         group @ (b"findings" | b"sample") if stats::sample(cx.node, group, words.clone(), out) => {}
+        b"first_hits" if stats::first_hits(cx.node, words.clone(), out) => {}
         group if stats::group(cx.node, group, out) => {}
         _unknown => {
             out.extend_from_slice(reply::ERROR);

@@ -16,9 +16,10 @@ use crate::store::{Item, Read, Seconds};
 pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
     let returns_cas = request.flags.has(b'c') || request.cas_compare.is_some();
+    let former_use = request.flags.opaque().and_then(former_use);
     let lease = Lease {
         key: request.key.decode(&mut scratch).as_bytes(),
-        read: match (request.flags.has(b'u'), returns_cas) {
+        read: match (request.flags.has(b'u') || former_use.is_some(), returns_cas) {
             (false, false) => Read::Plain,
             (false, true) => Read::WithCas,
             (true, false) => Read::Peek,
@@ -41,8 +42,13 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
     let outcome = execute::lease(cx, &lease, |item, has_won| {
         hit(cx, out, request, Some(item), 0, has_won);
     });
-    // A recording of a member would take its routers' own reads for hits of clients.
-    if cx.node.is_observed() && !(cx.node.additions.is_member && lease.is_routers_own()) {
+    if let Some((turns, idle_seconds)) = former_use {
+        let store = cx.store();
+        store.take_over_use(store.lookup(lease.key), turns, idle_seconds, cx.at);
+    }
+    // A recording would take the routers' own reads for hits of clients.
+    let has_replicas = || cx.node.additions.is_member || cx.node.first_hits.was_asked();
+    if cx.node.is_observed() && !(has_replicas() && lease.is_routers_own()) {
         report(cx, lease.key, || Action::Get, &outcome);
     }
     match outcome.status {
@@ -70,6 +76,16 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
         }
     }
     None
+}
+
+/// Reads the opaque token `hearth.use.TURNS` or `hearth.use.TURNS.IDLE_SECONDS`. With it, a router passes the use of an item on
+/// to its copy. Other servers take such an `mg` for an ordinary read, which protects the copy too.
+fn former_use(token: &[u8]) -> Option<(u8, Option<u32>)> {
+    let mut numbers = str::from_utf8(token.strip_prefix(b"hearth.use.")?)
+        .ok()?
+        .split('.');
+    let turns = numbers.next()?.parse().ok()?;
+    Some((turns, numbers.next().and_then(|seconds| seconds.parse().ok())))
 }
 
 /// Returns the exptime for an item that is created on a miss. If both the `T` and `N` flags are given, the
@@ -119,6 +135,12 @@ fn hit(
             b'f' => encode::flag_number(out, b'f', item.map_or(0, |item| u64::from(item.flags))),
             b'l' => encode::flag_number(out, b'l', item.map_or(0, |item| idle(item, cx.at))),
             b'h' => encode::flag_number(out, b'h', item.map_or(0, |item| u64::from(item.fetched))),
+            // A router asks for the use of an item that it copies without a key list.
+            b'O' if flag.arg == b"hearth.turns"
+                && let Some(turns) = item.and_then(Item::turns_left) =>
+            {
+                encode::flag_number(out, b'O', turns.into());
+            }
             b'O' => encode::flag_bytes(out, b'O', flag.arg),
             b'k' => encode::flag_key(out, request.key),
             _ => {}

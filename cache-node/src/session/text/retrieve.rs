@@ -235,6 +235,7 @@ impl<'b> Replies<'b, '_> {
     fn answer(&mut self, index: usize, item: Option<Item<'_>>) {
         if let Some(item) = item {
             self.hits += 1;
+            self.cx.note_hit(self.lookups[index].key, &item);
             value(self.cx, self.out, self.lookups[index].key, &item, self.with_cas);
         } else {
             self.cx.missed(self.lookups[index].key);

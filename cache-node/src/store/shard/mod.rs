@@ -8,6 +8,7 @@ mod expiry;
 mod forget;
 mod ghost;
 mod heap;
+mod idle_times;
 mod image;
 mod index;
 mod item;
@@ -19,6 +20,7 @@ mod queue;
 mod segment;
 mod tier;
 mod ttl_class;
+mod usage;
 mod view;
 
 use std::sync::Arc;
@@ -33,6 +35,7 @@ use self::expiry::Window;
 use self::forget::Order;
 use self::ghost::Ghosts;
 use self::heap::Heap;
+use self::idle_times::IdleTimes;
 use self::index::{Index, Slot};
 use self::item::{Header, PackedExpiry};
 use self::large::LargeTable;
@@ -72,6 +75,7 @@ pub(super) struct Shard {
     reclaim: Reclaim,
     policy: Policy,
     counters: StoreCounters,
+    idle_times: IdleTimes,
     /// The time of a pending delayed flush.
     flush_at: Option<u32>,
     /// The orders to forget keys that are being carried out, oldest first.
@@ -157,6 +161,7 @@ impl Shard {
             reclaim: Reclaim::new(arena.limit()),
             policy: Policy::default(),
             counters: StoreCounters::default(),
+            idle_times: IdleTimes::default(),
             flush_at: None,
             orders: Vec::new(),
             hasher,
@@ -523,6 +528,11 @@ impl Shard {
     /// Registers a listener for evictions.
     pub(super) fn report_evictions_to(&mut self, listener: Arc<dyn EvictionListener>) {
         self.eviction_listener = Some(listener);
+    }
+
+    /// How many seconds the latest evicted items that were in use had been idle.
+    pub(super) fn idle_times(&self, now: u32) -> &[u32] {
+        self.idle_times.current(now)
     }
 
     /// This shard's gauges and counters.

@@ -247,6 +247,7 @@ impl Shard {
         let class = ttl_class::class_of(front.expires, now);
         let loc = match found {
             Some(old) => {
+                self.count_overwrite(&old);
                 if let CellValue::Whole(value) = payload
                     && self.may_overwrite(&old, &front, class)
                 {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use eviction::Queue;
 use flash::{Attributes, Record, Whereabouts};
 use protocol::UnixSeconds;
 
@@ -40,7 +41,7 @@ impl Tier {
         }
         // Hash the cas unique to get a pseudo-random number.
         let draw = item.cas().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-        eviction::is_worth_flash(item.fetched, drive.is_full(), draw) && self.write(key, item)
+        eviction::is_worth_flash(item.turns_left().is_some(), drive.is_full(), draw) && self.write(key, item)
     }
 
     /// Writes an item to flash. Returns `false` if the write buffer is full or the drive has failed.
@@ -96,6 +97,8 @@ impl Tier {
             source: Source::Detached {
                 cas,
                 size_bytes: u32::try_from(size_bytes).unwrap_or(u32::MAX),
+                reads: 0,
+                queue: Queue::Small,
             },
         })
     }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use eviction::Queue;
 
+use super::usage::turns_left;
 use super::{FoundItem, LentValue, STEP_BYTES, Shard};
 use crate::store::api::Seconds;
 use crate::sync::Mutex;
@@ -29,13 +31,18 @@ pub struct Item<'a> {
     pub(in crate::store) source: Source<'a>,
 }
 
-/// The source of the cas unique and the size, which are computed only on demand.
+/// The source of the cas unique, the size and the use, which are computed only on demand.
 #[derive(Clone, Copy)]
 pub(in crate::store) enum Source<'a> {
-    /// The cas unique and size are read on demand from the shard, which is still locked.
+    /// They are read on demand from the shard, which is still locked.
     Shard(&'a Shard, FoundItem),
-    /// The cas unique and size, copied from the shard before its lock was released.
-    Detached { cas: u64, size_bytes: u32 },
+    /// They were copied from the shard before its lock was released, or come from flash.
+    Detached {
+        cas: u64,
+        size_bytes: u32,
+        reads: u8,
+        queue: Queue,
+    },
 }
 
 /// How likely an item is to be read again.
@@ -55,6 +62,28 @@ impl Item<'_> {
             Source::Shard(_shard, found) if found.freq > 0 || self.fetched => Worth::Some,
             _unread => Worth::Unknown,
         }
+    }
+
+    /// The item's read count before the current access. Overwrites count too, and the eviction policy lowers it.
+    #[inline(always)]
+    pub(crate) fn reads(&self) -> u8 {
+        match self.source {
+            Source::Shard(_shard, found) => found.freq,
+            Source::Detached { reads, .. } => reads,
+        }
+    }
+
+    pub(in crate::store) fn queue(&self) -> Queue {
+        match self.source {
+            Source::Shard(shard, found) => shard.queue_of(&found),
+            Source::Detached { queue, .. } => queue,
+        }
+    }
+
+    /// How many more turns in the main queue the key has earned, or `None` if it is not in use. Unlike `fetched`, this
+    /// outlasts an overwrite.
+    pub(crate) fn turns_left(&self) -> Option<u8> {
+        turns_left(self.queue(), self.reads()).or(self.fetched.then_some(0))
     }
 
     /// Returns the item's cas unique. It may be sent to a client only if the item was read with

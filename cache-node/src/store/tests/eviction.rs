@@ -283,3 +283,48 @@ fn values_in_pieces_are_stored_while_reclaim_moves_many_tiny_items() {
         assert!(stored.is_ok(), "{n}: {stored:?}");
     }
 }
+
+#[test]
+fn a_key_that_is_read_and_saved_outlives_a_flood_of_keys_that_are_read_once() {
+    let store = store(1 << 20);
+    let now = now(&store);
+    for n in 0..40_000 {
+        let key = format!("once{n}");
+        set(&store, key.as_bytes(), &[b'f'; 100], now).unwrap();
+        get(&store, key.as_bytes(), now);
+    }
+    let saved = Vec::from_iter((0..100).map(|n| format!("saved{n}")));
+    for key in &saved {
+        set(&store, key.as_bytes(), &[b's'; 100], now).unwrap();
+        get(&store, key.as_bytes(), now);
+        set(&store, key.as_bytes(), &[b's'; 100], now).unwrap();
+    }
+    for n in 0..3_000 {
+        set(&store, format!("after{n}").as_bytes(), &[b'f'; 100], now).unwrap();
+    }
+    assert!(saved.iter().all(|key| get(&store, key.as_bytes(), now).is_some()));
+}
+
+#[test]
+fn the_store_knows_how_long_an_item_that_was_in_use_lasts_without_use() {
+    const ITEMS_PER_SECOND: u32 = 10;
+    let store = store(1 << 20);
+    let start = now(&store);
+    for n in 0..5_000 {
+        set(&store, format!("unread{n}").as_bytes(), &[b'v'; 1000], start).unwrap();
+    }
+    assert_eq!(store.idle_eviction_seconds(start), None);
+    for n in 0..5_000 {
+        let (key, now) = (format!("read{n}"), later(start, n / ITEMS_PER_SECOND));
+        set(&store, key.as_bytes(), &[b'v'; 1000], now).unwrap();
+        get(&store, key.as_bytes(), now);
+        get(&store, key.as_bytes(), now);
+    }
+    let expected = store.counters().items / u64::from(ITEMS_PER_SECOND);
+    let seconds = store.idle_eviction_seconds(later(start, 500)).unwrap();
+    assert!(
+        expected.abs_diff(seconds.into()) < expected / 5,
+        "{seconds} s instead of {expected}"
+    );
+    assert_eq!(store.idle_eviction_seconds(later(start, 5_000)), None);
+}

@@ -1,5 +1,6 @@
 //! Drops, moves or evicts one cell of a log segment that is being emptied.
 
+use eviction::internal::may_stay_unread;
 use eviction::{Candidate, Exit, Queue, Verdict};
 
 use super::super::arena::Location;
@@ -73,14 +74,25 @@ impl Shard {
     #[inline]
     pub(super) fn verdict(&self, found: &FoundItem, queue: Queue, hash: u64, turn: u64) -> Verdict {
         let bytes = self.size_of(found) as u64;
-        let mean = self.counters.item_bytes / (self.index.items() as u64).max(1);
         let mixed = (hash ^ turn.wrapping_mul(0xD6E8_FEB8_6659_FD93)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         self.policy.verdict(Candidate {
             queue,
             reads: found.freq,
-            bytes: (bytes, mean),
+            bytes: (bytes, self.mean_item_bytes()),
             draw: (mixed >> 32) as u32,
         })
+    }
+
+    #[inline]
+    fn mean_item_bytes(&self) -> u64 {
+        self.counters.item_bytes / (self.index.items() as u64).max(1)
+    }
+
+    /// Whether an item has reached the main queue because clients used it, and not just because it is small.
+    fn was_in_use(&self, found: &FoundItem) -> bool {
+        self.queue_of(found) == Queue::Main
+            && (found.header.has(item::FETCHED)
+                || !may_stay_unread(self.size_of(found) as u64, self.mean_item_bytes()))
     }
 
     /// Evicts an item from memory, offering it to the flash tier first. Its key enters the eviction history.
@@ -117,6 +129,10 @@ impl Shard {
         self.counters.evicted += 1;
         self.counters.evicted_unfetched += u64::from(!header.has(item::FETCHED));
         self.counters.evicted_with_expiry += u64::from(header.expiry() != PackedExpiry::NEVER);
-        self.counters.last_evicted_idle_seconds = u64::from(now.saturating_sub(header.last_access(now)));
+        let idle_seconds = now.saturating_sub(header.last_access(now));
+        self.counters.last_evicted_idle_seconds = u64::from(idle_seconds);
+        if self.was_in_use(found) {
+            self.idle_times.note(idle_seconds, now);
+        }
     }
 }
