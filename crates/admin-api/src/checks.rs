@@ -57,6 +57,9 @@ pub struct Server {
     pub memory_shortage: Option<Shortage>,
     /// The items that it has evicted since its start.
     pub evictions: Option<u64>,
+    /// After how long without use it evicts items that were in use. `None` while it evicts none, and for memcached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_eviction_seconds: Option<u64>,
     /// The median time of its replies to this router in the last minute. Without traffic, that of a probe.
     pub latency_seconds: Option<f64>,
     /// `cache-node`, `memcached`, or `proxy` for a router. `None` if the server reports no memory.

@@ -22,6 +22,11 @@ pub const EVICTIONS: [&str; 5] = [
 /// A `cache-node` with `-F` reports this statistic, because it counts `cmd_flush` as memcached does.
 pub const FLUSH_DISABLED: &str = "hearth_flush_disabled";
 
+/// After how long without use a `cache-node` evicts items that were in use. It is missing while it evicts none.
+///
+/// `evicted_time` cannot tell that, because most evicted items were never read, and leave much sooner.
+pub const IDLE_EVICTION_SECONDS: &str = "hearth_idle_eviction_seconds";
+
 /// The memory that holds the items of a memcached with extstore.
 ///
 /// Its `bytes` counts the whole value of an item that has only its header in memory (`storage_write`), even after the

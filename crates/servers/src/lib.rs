@@ -75,7 +75,8 @@ pub mod internal {
     /// What a server's statistics mean.
     pub mod figures {
         pub use crate::figures::{
-            EVICTIONS, FLUSH_DISABLED, bytes_in_slabs, has_refused_flushes, stats_without_refused_flushes,
+            EVICTIONS, FLUSH_DISABLED, IDLE_EVICTION_SECONDS, bytes_in_slabs, has_refused_flushes,
+            stats_without_refused_flushes,
         };
     }
 

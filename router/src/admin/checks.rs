@@ -249,6 +249,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                 server.limit_bytes = contents.memory.map(|(_, limit)| limit);
                 server.memory_shortage = contents.shortage;
                 server.evictions = contents.evictions;
+                server.idle_eviction_seconds = contents.idle_eviction_seconds;
                 (server.more).extend(
                     contents
                         .dashboard

@@ -9,7 +9,9 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::internal::figures::{EVICTIONS, bytes_in_slabs, stats_without_refused_flushes};
+use servers::internal::figures::{
+    EVICTIONS, IDLE_EVICTION_SECONDS, bytes_in_slabs, stats_without_refused_flushes,
+};
 use servers::internal::{Process, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
@@ -34,6 +36,7 @@ pub(super) struct Contents {
     pub shortage: Option<Shortage>,
     pub items: u64,
     pub evictions: Option<u64>,
+    pub idle_eviction_seconds: Option<u64>,
     /// The admin address of a `cache-node`, if other programs can reach it as they reach the server.
     pub dashboard: Option<SocketAddr>,
     pub run: Run,
@@ -77,6 +80,7 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
             .into_iter()
             .filter_map(number)
             .reduce(u64::saturating_add),
+        idle_eviction_seconds: number(IDLE_EVICTION_SECONDS),
         dashboard: (stats
             .get("hearth_admin_address")
             .and_then(|admin| admin.parse().ok()))

@@ -8,7 +8,7 @@ use admin_api::checks::{Overview, Pool, Server};
 use serde::Serialize;
 
 use super::overview::Cluster as _;
-use crate::text::{bytes, count, percent, several};
+use crate::text::{bytes, count, percent, several, time};
 
 /// A note appears if a pool can use less than this share of its servers' memory.
 const USABLE_SHARE_MIN: f64 = 0.95;
@@ -160,7 +160,30 @@ pub(super) fn notes(cluster: &Overview) -> impl Iterator<Item = String> {
         .filter(|pool| pool.copies.min(pool.servers.len()) > 1);
     pools
         .flat_map(|pool| [unequal_memory(pool), evictions(pool)])
+        .chain(
+            cluster
+                .pools
+                .iter()
+                .map(|pool| idle_evictions(pool, cluster.pools.len())),
+        )
         .flatten()
+}
+
+/// How long an idle session lasts on the server that evicts soonest. The cluster has `pools` pools.
+fn idle_evictions(pool: &Pool, pools: usize) -> Option<String> {
+    let seconds = pool
+        .servers
+        .iter()
+        .filter_map(|server| server.idle_eviction_seconds)
+        .min()?;
+    let place = match pools {
+        1 => String::new(),
+        _ => format!(" in pool {}", pool.name),
+    };
+    Some(format!(
+        "Items that were in use are evicted after about {} without use{place}. If sessions must last longer, add memory.",
+        time(seconds)
+    ))
 }
 
 fn unequal_memory(pool: &Pool) -> Option<String> {
@@ -190,7 +213,7 @@ fn evictions(pool: &Pool) -> Option<String> {
         number => several(number, "server"),
     };
     Some(format!(
-        "Items of pool {} were evicted on {who}. Each replica evicts on its own, so seldom read keys can have a single replica even when all are in sync, and are lost if its server stops.",
+        "Items of pool {} were evicted on {who}. Each replica evicts on its own, so a key that is not in use can have a single replica even when all are in sync, and is lost if that server stops.",
         pool.name
     ))
 }
@@ -253,6 +276,21 @@ mod tests {
         let mut cluster = cluster(2, &[(64, None, 1.0); 3]);
         cluster.pools[0].servers[1].limit_bytes = None;
         assert!(!screen(&cluster).contains("capacity"));
+    }
+
+    #[test]
+    fn the_server_that_evicts_soonest_decides_how_long_an_idle_item_lasts() {
+        for replicas in [1, 2] {
+            let mut cluster = cluster(replicas, &[(64, None, 1.0); 3]);
+            assert!(!screen(&cluster).contains("without use"));
+            cluster.pools[0].servers[0].idle_eviction_seconds = Some(3000);
+            cluster.pools[0].servers[2].idle_eviction_seconds = Some(850);
+            let screen = screen(&cluster);
+            assert!(
+                screen.contains("evicted after about 14 min without use"),
+                "{screen}"
+            );
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod judge;
 mod losses;
 pub(super) mod past;
 mod places;
-mod poll;
+pub(super) mod poll;
 mod prices;
 pub(super) mod report;
 mod schedule;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use miss_reason::internal::{Finding, KeyHash, Note, Tick};
 use servers::internal::Process;
-use servers::internal::figures::{EVICTIONS, FLUSH_DISABLED, bytes_in_slabs, has_refused_flushes};
+use servers::internal::figures::{
+    EVICTIONS, FLUSH_DISABLED, IDLE_EVICTION_SECONDS, bytes_in_slabs, has_refused_flushes,
+};
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
@@ -30,9 +32,14 @@ pub(in crate::admin) struct Figures {
     /// The `flush_all` commands that it has accepted.
     pub flushes: u64,
     pub evictions: u64,
+    /// After how long without use a `cache-node` evicts items that were in use, if it does.
+    pub idle_eviction_seconds: Option<u64>,
+    /// Whether the server answers `stats first_hits`.
+    pub lists_first_hits: bool,
     /// Grows whenever the server comes across an expired item.
     pub expirations: u64,
     pub items: u64,
+    pub item_bytes: u64,
     pub used_bytes: u64,
     /// 0 for a proxy.
     pub limit_bytes: u64,
@@ -65,8 +72,14 @@ impl Figures {
             "extstore_limit_maxbytes" => caveats.has_extstore = true,
             FLUSH_DISABLED => caveats.is_flush_disabled = true,
             "curr_items" => self.items = number(),
+            IDLE_EVICTION_SECONDS => self.idle_eviction_seconds = value.parse().ok(),
+            "hearth_first_hits" => self.lists_first_hits = true,
+            "bytes" => {
+                self.item_bytes = number();
+                self.used_bytes = self.used_bytes.max(number());
+            }
             // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
-            "bytes" | "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
+            "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
             "limit_maxbytes" => self.limit_bytes = number(),
             _ if EVICTIONS.contains(&name) => self.evictions = self.evictions.saturating_add(number()),
             _ => {}

@@ -173,6 +173,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
                 "memory_bytes": memory.map(|memory| memory.used_bytes),
                 "memory_limit_bytes": memory.map(|memory| memory.limit_bytes),
                 "items": memory.map(|memory| memory.items),
+                "idle_eviction_seconds": memory.and_then(|memory| memory.idle_eviction_seconds),
                 "p50_us": latency.quantile(0.5),
                 "p99_us": latency.quantile(0.99),
             })

@@ -208,6 +208,8 @@ const drawPools = (status, current) => {
       return blocksOf(["Server", "State", "Hit rate", "Last hour", "Requests", "p99 latency", "Errors", "Memory", "Keys"], some, ["", "text", "", "line"]);
     };
     card.append(folded(`pool ${pool.name}`, rows, table));
+    const idle = Math.min(...pool.servers.map((server) => server.idle_eviction_seconds ?? Infinity));
+    if (Number.isFinite(idle)) card.append(make("p", `Items that were in use are evicted after about ${moment(idle < 600 ? idle : idle - idle % 60)} without use. If sessions must last longer, add memory.`, "dim"));
     return card;
   }));
 };

@@ -1,5 +1,6 @@
 //! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
+mod fullness;
 mod needed;
 mod reports;
 pub(super) mod traffic;
@@ -32,6 +33,7 @@ use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
+use fullness::Fullness;
 use needed::{Needed, Traffic};
 use reports::Reports;
 use traffic::{Reading, Readings};
@@ -60,6 +62,7 @@ pub(super) struct ServerMemory {
     pub(super) used_bytes: u64,
     pub(super) limit_bytes: u64,
     pub(super) items: u64,
+    pub(super) idle_eviction_seconds: Option<u64>,
     /// A time, the server's evictions up to then, and their rate before.
     evictions: (u64, u64),
     pub(super) evictions_per_second: f64,
@@ -428,6 +431,7 @@ fn counted_at_pool(counted: &[&ConnectionCounters]) -> Counted {
 async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
     let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained, past);
     let (mut watcher, mut forecast_at) = (Watcher::start(&shared), clock::unix().as_secs() + MEMORY_SECONDS);
+    let mut fullness = Fullness::default();
     loop {
         let taken = explainer.take();
         let (config, events, warm) = watcher.poll(&shared).await;
@@ -443,6 +447,8 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
         let asked_at = clock::now();
         if let Some(visits) = explainer.round(taken, news).await {
             recorder.record_visits(&config, &visits, now);
+            fullness.observe(visits.iter().map(|(address, visit)| (address, &visit.figures)));
+            plan_keep_alives(&shared, &config, &fullness);
             *recorder.reports.lock() = Some(Reports::of(&config, &visits, asked_at));
         }
         if wants_forecast {
@@ -453,6 +459,18 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
         drop(config);
         shared.next_beat(period).await;
     }
+}
+
+/// Tells the workers which pools are full.
+fn plan_keep_alives(shared: &Shared, config: &Config, fullness: &Fullness) {
+    shared.live.full_pools.update(|pool| {
+        let view = config.pool(pool)?;
+        let mut plan = fullness.plan(view.pool.servers.iter().map(|server| &server.address))?;
+        // A server lists the keys of all its clients. The router must know the owners of each from the key alone.
+        plan.has_lists &=
+            config.is_alone(view) && config.is_plain(view) && shared.settings.own_keys.are_all();
+        Some(plan)
+    });
 }
 
 impl Recorder {
@@ -482,6 +500,7 @@ impl ServerMemory {
             used_bytes: figures.used_bytes,
             limit_bytes: figures.limit_bytes,
             items: figures.items,
+            idle_eviction_seconds: figures.idle_eviction_seconds,
             evictions: (now, figures.evictions),
             evictions_per_second: 0.0,
             gets: (now, figures.gets, figures.misses),

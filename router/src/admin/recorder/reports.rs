@@ -48,6 +48,7 @@ impl Reports {
                 limit_bytes: figures.limit_bytes,
                 items: figures.items,
                 evictions: figures.evictions,
+                idle_eviction_seconds: figures.idle_eviction_seconds,
                 flushes: figures.flushes,
                 uptime_seconds: figures.uptime_seconds(),
             })

@@ -17,6 +17,7 @@ use crate::args::Options;
 use crate::database::markers::Markers;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::replicas::filling::Filling;
+use crate::route::pool::replicas::full_pools::FullPools;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
@@ -42,6 +43,8 @@ pub(crate) struct LiveState {
     pub fenced: Arc<BTreeSet<String>>,
     /// The replicas that are being refilled with items from the other servers of their pool.
     pub filling: Filling,
+    /// The pools with replicas whose servers evict.
+    pub full_pools: FullPools,
     /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
     /// The writes that have passed a failover route.

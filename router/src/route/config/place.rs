@@ -231,6 +231,7 @@ impl<'v> Checker<'v> {
             change: self.live.transitions.get(&pool.name).cloned(),
             zone: self.own_zone(),
             filling: self.live.filling.clone(),
+            full_pools: self.live.full_pools.clone(),
             round_trips: self.live.round_trips.clone(),
             pool,
             ring,

@@ -65,6 +65,11 @@ impl OwnedRequest {
         self.meta_get(b"f")
     }
 
+    /// Builds an `mg` that asks whether the item was read since it was stored, and does not count as a read.
+    pub(crate) fn ask_if_fetched(&self) -> Option<Self> {
+        self.meta_get(b"fhu")
+    }
+
     /// Builds an `mg` that reads the client flags, cas unique and size.
     pub(crate) fn read_metadata(&self) -> Option<Self> {
         self.meta_get(b"cfs")
@@ -124,11 +129,17 @@ pub(super) fn sendable<'s>(key: &'s [u8], scratch: &'s mut Base64Scratch) -> Opt
 
 /// Appends an `mg` with the flags `letters`. Returns `None` if the key is too long to send.
 pub(crate) fn write_meta_get(wire: &mut BytesMut, key: &[u8], letters: &[u8]) -> Option<()> {
+    begin_meta_get(wire, key, letters)?;
+    encode::meta::end(wire);
+    Some(())
+}
+
+/// The same without the end of the line, so that more flags can follow.
+pub(crate) fn begin_meta_get(wire: &mut BytesMut, key: &[u8], letters: &[u8]) -> Option<()> {
     encode::meta::begin_get(wire, sendable(key, &mut Base64Scratch::new())?);
     for letter in letters {
         encode::meta::flag(wire, *letter);
     }
-    encode::meta::end(wire);
     Some(())
 }
 

@@ -19,7 +19,7 @@ use protocol::meta::{self, KeyScratch};
 use protocol::{Arith, ArithVerb, Delete, Exptime, Get, Key, Request, Store, StoreVerb, Touch};
 use servers::server::{FailureReply, Server};
 
-pub(crate) use item::{CopiedItem, Value, write_meta_get};
+pub(crate) use item::{CopiedItem, Value, begin_meta_get, write_meta_get};
 pub(crate) use lease::{LEASE_TTL, write_ask_for_lease};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use placeholder::{CLAIM_FLAGS, Condition, write_placeholder, write_store_under};

@@ -18,12 +18,14 @@
 //! | `at_once` | the markers of late stores |
 //! | `pace` | notices slow writes, so that a slow server is set aside |
 //! | `restore` | copies an item to an owner that lacks it |
+//! | `keep_alive`, `full_pools` | protect all replicas of a key that is in use from eviction |
 //!
 //! A server that misses a write gets a pending delete for the key, and the key is not read there until the delete is
 //! applied. See [`invalidation`]. The client gets a success only after the pending delete is recorded.
 
 mod effect;
 pub(crate) mod filling;
+pub(crate) mod full_pools;
 mod member;
 mod rivals;
 mod uniques;
@@ -43,6 +45,8 @@ mod pace;
 mod restore;
 mod survey;
 mod waiting_gets;
+
+mod keep_alive;
 
 mod read;
 mod reserve;
@@ -77,6 +81,8 @@ use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 use at_once::MarkerStores;
 use filling::Filling;
+use full_pools::FullPools;
+use keep_alive::KeepAlives;
 use member::Member;
 use owners::Owners;
 pub(crate) use read::{ReadFrom, Reading};
@@ -93,6 +99,7 @@ pub(crate) struct Replicas {
     pub zone: Option<String>,
     pub reading: Reading,
     pub filling: Filling,
+    pub full_pools: FullPools,
     pub round_trips: RoundTrips,
 }
 
@@ -161,6 +168,7 @@ impl Replicas {
                 self.reading,
                 id,
                 self.change.as_ref().map(|(_, moving)| Arc::clone(moving)),
+                KeepAlives::new(&owners, self.full_pools.of(&self.pool.name)),
             ),
             writes: Writes::new(&owners, writes),
             markers: MarkerStores::default(),

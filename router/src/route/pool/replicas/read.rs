@@ -12,6 +12,7 @@ use std::time::Duration;
 use invalidation::{MARKER_SUFFIX, ServerBacklog};
 use servers::clock::Micros;
 
+use super::keep_alive::KeepAlives;
 use super::member::Member;
 use super::owners::Owners;
 use super::restore::Repairs;
@@ -27,7 +28,8 @@ use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef
 
 /// The default share of gets that ask another owner than the leader first. It is enough to find missing copies.
 const READ_OTHERS: f64 = 0.03;
-/// The share of gets in a zone that also keep the replicas in other zones alive.
+/// The share of gets in a zone that also keep the replicas in other zones alive. A hot key needs them, because it has only
+/// one [first hit](super::keep_alive).
 const KEEP_ALIVE: f64 = 0.03;
 /// How long a get waits for one server before it asks another one.
 const TIMEOUT_MS: u8 = 10;
@@ -195,11 +197,18 @@ pub(super) struct Reads {
     random: Cell<u64>,
     /// The change of servers that is in progress.
     moving: Option<Arc<Moving>>,
+    keep_alives: Rc<KeepAlives>,
 }
 
 impl Reads {
-    pub(super) fn new(reading: Reading, pool: PoolId, moving: Option<Arc<Moving>>) -> Self {
+    pub(super) fn new(
+        reading: Reading,
+        pool: PoolId,
+        moving: Option<Arc<Moving>>,
+        keep_alives: Rc<KeepAlives>,
+    ) -> Self {
         Self {
+            keep_alives,
             moving,
             reading,
             pool,
@@ -269,8 +278,16 @@ impl Reads {
         if !first.may_read(cx.request.key) {
             return self.next(owners, search, cx);
         }
+        if self.needs_keep_alives(owners, cx) {
+            self.keep_alives.note_get(first, cx);
+        }
         cx.memo = search.memo();
         Step::Attempt(&first.handle, Attempt::new(pool, timeout_ms))
+    }
+
+    #[inline]
+    fn needs_keep_alives(&self, owners: &Owners, cx: &RouteContext<'_>) -> bool {
+        self.keep_alives.are_needed() && owners.replicas() > 1 && !cx.explains
     }
 
     fn after<'r>(
@@ -316,6 +333,11 @@ impl Reads {
                 let first = owners.members.get(usize::from(search.first));
                 if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
                     cx.detach(repairs.of(first));
+                    if self.needs_keep_alives(owners, cx)
+                        && let Some(last) = owners.members.get(usize::from(search.last))
+                    {
+                        self.keep_alives.note_later_hit(last, cx);
+                    }
                 }
                 if let Some(Moving { counters, .. }) = self.on_demand().filter(|_| reply.is_hit()) {
                     let by = if search.has_first_missed {

@@ -27,7 +27,7 @@ const TRIES: usize = 3;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Copies the item to `to` from the first of `holders` that has it.
-async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+pub(super) async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
     // A marker is stored without a lease, so a replica could bring an earlier one back. The next write spreads it.
     let Some(read) = request
         .read_with_cas()
