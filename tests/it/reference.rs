@@ -46,7 +46,8 @@ const OF_OTHER_PROGRAMS: [&str; 7] = [
     "--user",
 ];
 /// Metrics that a process describes only when it has a sample. The test waits for them.
-const LATE_METRICS: [&str; 4] = [
+const LATE_METRICS: [&str; 5] = [
+    "router_server_idle_eviction_seconds",
     "router_server_items",
     "cache_node_memory_by_prefix_ratio",
     "router_server_ejected",
@@ -144,8 +145,14 @@ fn the_pages_of_options_are_the_help_texts() {
 
 /// Starts a node, two routers and a member that together have every metric.
 fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 4] {
-    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let node = Process::start(Program::CacheNode, &["-t", "1", "-m", "4"]);
     let mut client = Client::connect(node.addr());
+    // Some metrics need the eviction of items that were in use.
+    for key in (0..200).map(|number| format!("page:{number}")) {
+        client.set(&key, vec![b'v'; 50_000]);
+        client.get(&key);
+        client.get(&key);
+    }
     for number in 0..1000 {
         client.set(&format!("user:{number}"), "value");
     }

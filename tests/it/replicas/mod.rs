@@ -1,6 +1,7 @@
 //! Pools in which each key has several owners: `--copies`, `--replicated` and zones.
 
 mod expiry;
+mod in_use;
 mod keys;
 mod kubernetes;
 mod leaving;

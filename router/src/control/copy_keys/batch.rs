@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use super::listed::Listed;
 use super::new_owner::NewOwner;
 use super::progress::Copying;
+use super::usage::{self, InUse, Usage};
 use crate::route::engine::task::unix;
 use crate::route::pool::dialect::CONDITIONAL_DELETES;
 use crate::route::pool::held::LAST_SECONDS;
@@ -37,9 +38,6 @@ const CONTESTED_TRIES: usize = 20;
 const CONTESTED_PAUSE: Duration = Duration::from_millis(10);
 /// How often the items of a batch may outlast their placeholders. The windows make each try smaller.
 const SLOW_TRIES: usize = 3;
-/// How often an item that clients have read is read at its new server. Both memcached and `cache-node` protect an item
-/// from its second read on.
-const POPULAR_READS: usize = 2;
 
 /// Why items of a batch were not copied.
 pub(super) enum Missed {
@@ -81,22 +79,21 @@ impl Batches<'_> {
             .counters
             .cold
             .fetch_add((listed - items.len()) as u64, Relaxed);
-        let popular = items.iter().filter(|item| item.was_read);
-        let popular = popular.map(|item| &item.key[..]).collect();
+        let in_use = usage::in_use(&items);
         let (mut rest, mut copied) = (Vec::from_iter(&items), 0);
         let mut slow_tries = 0;
         for attempt in 0..CONTESTED_TRIES {
             let (mut again, mut has_expired, mut is_sifted) = (BTreeSet::new(), false, false);
             let mut open = VecDeque::from(rest.clone());
             while !open.is_empty() && !self.copying.is_stopped() {
-                let ended = match self.copy_portion(from, to, &mut open, &popular).await? {
+                let ended = match self.copy_portion(from, to, &mut open, &in_use).await? {
                     Ok(ended) => ended,
                     Err(missed) => return Ok(Err(missed)),
                 };
                 if ended.stored > 0 {
                     self.copying.advance();
                 } else if !std::mem::replace(&mut is_sifted, true)
-                    && keep_lacking(to, &mut open).await.is_err()
+                    && keep_lacking(to, &mut open, &in_use).await.is_err()
                 {
                     return Ok(Err(Missed::NewOwner));
                 }
@@ -130,7 +127,7 @@ impl Batches<'_> {
         from: &mut Connection,
         to: &mut NewOwner,
         items: &mut VecDeque<&'k Listed>,
-        popular: &BTreeSet<&[u8]>,
+        in_use: &InUse<'_>,
     ) -> io::Result<Result<Ended<'k>, Missed>> {
         let cost = |item: &&Listed| REQUEST_BYTES + usize::try_from(item.size_bytes).unwrap_or(0);
         let least = items.front().map_or(0, cost);
@@ -143,7 +140,7 @@ impl Batches<'_> {
         }
         let (connection, mut occupied, began) = (&mut to.connection, Vec::new(), clock::now());
         let mut ended = match self
-            .copy_once((from, connection), &keys, popular, &mut occupied, &mut took)
+            .copy_once((from, connection), &keys, in_use, &mut occupied, &mut took)
             .await?
         {
             Ok(ended) => ended,
@@ -154,7 +151,7 @@ impl Batches<'_> {
             !ended.lacking.is_empty() && clock::now() - began >= CLAIM_TTL - Duration::from_secs(1);
         // The placeholder of another copy may be in the way. That copy may fail, or its router may have stopped.
         occupied.append(&mut ended.lacking);
-        let Ok(lacking) = without_item(connection, &occupied).await else {
+        let Ok(lacking) = without_item(connection, &occupied, in_use).await else {
             return Ok(Err(Missed::NewOwner));
         };
         // A portion whose keys were all there already shows nothing about the source.
@@ -170,7 +167,7 @@ impl Batches<'_> {
         &self,
         (from, to): (&mut Connection, &mut Connection),
         keys: &[&'k [u8]],
-        popular: &BTreeSet<&[u8]>,
+        in_use: &InUse<'_>,
         occupied: &mut Vec<&'k [u8]>,
         took: &mut Took,
     ) -> io::Result<Result<Ended<'k>, Missed>> {
@@ -218,8 +215,12 @@ impl Batches<'_> {
         let is_open = !is_closed && replica.is_readable();
         // With the flag `u`, the read does not make the item popular at the old server.
         let read = |key: &[u8], wire: &mut BytesMut| {
-            (failure.is_none() && !busy.contains(key) && (is_open || may_read(key)))
-                .then(|| peek(wire, key, b"tfcvu"))?
+            (failure.is_none() && !busy.contains(key) && (is_open || may_read(key))).then(|| {
+                match self.is_mending {
+                    true => usage::write_question(wire, key),
+                    false => peek(wire, key, b"tfcvu"),
+                }
+            })?
         };
         let found = timed(&mut took.at_source, ask_each(from, keys.iter().copied(), read)).await;
         let found = found.map_err(|error| failure = Some(error)).unwrap_or_default();
@@ -227,9 +228,13 @@ impl Batches<'_> {
         if items.iter().flatten().any(|item| item.is_stale) {
             failure = return_tokens(from, keys.iter().copied(), &found).await.err();
         }
+        let usages = Vec::from_iter(keys.iter().zip(&found).map(|(key, reply)| match self.is_mending {
+            true => Usage::in_reply(reply.as_ref()?),
+            false => in_use.get(key).copied(),
+        }));
         let ended = timed(
             &mut took.at_target,
-            self.end_placeholders(to, &keys, &placeholders, items, popular),
+            self.end_placeholders(to, &keys, &placeholders, items, usages),
         )
         .await;
         let ended = ended.inspect_err(|_| self.moving.lose_placeholder());
@@ -261,17 +266,24 @@ impl Batches<'_> {
         keys: &[&'k [u8]],
         placeholders: &[u64],
         items: Vec<Option<CopiedItem>>,
-        popular: &BTreeSet<&[u8]>,
+        usages: Vec<Option<Usage>>,
     ) -> io::Result<Ended<'k>> {
         let (counters, now, mut items) = (&self.moving.counters, unix(), items.into_iter());
         let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
+        let mut usages = usages.into_iter();
         let mut steps = Vec::with_capacity(keys.len());
         for (key, placeholder) in keys.iter().zip(placeholders) {
             let item = items.next().flatten();
             let item = item.filter(|item| !(self.has_copies && is_ending(item)));
-            let reads = POPULAR_READS * usize::from(item.is_some() && popular.contains(key));
+            let usage = usages.next().flatten().filter(|_| item.is_some());
+            // A `cache-node` stores an item in the queue of its placeholder, which is cheaper to move.
+            if let Some(usage) = usage.filter(|usage| usage.turns.is_some()) {
+                steps.push((*key, Step::Read(usage)));
+            }
             steps.push((*key, Step::End(*placeholder, item)));
-            steps.extend((0..reads).map(|_| (*key, Step::Read)));
+            if let Some(usage) = usage {
+                steps.extend((0..usage::READS).map(|_| (*key, Step::Read(usage))));
+            }
         }
         let mut sizes = Vec::with_capacity(steps.len());
         let request = |(key, step): &(&[u8], Step), wire: &mut BytesMut| {
@@ -289,7 +301,7 @@ impl Batches<'_> {
                 kept.push((*key, *placeholder));
             }
             match (step, reply.as_ref().map(Reply::kind)) {
-                (Step::Read, _) => {}
+                (Step::Read(_), _) => {}
                 (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
                 (Step::End(placeholder, _), Some(Kind::ServerError)) => refused.push((*key, *placeholder)),
                 // The placeholder has expired or was evicted, or a client has deleted the key.
@@ -354,16 +366,17 @@ async fn timed<T>(slowest: &mut Duration, exchange: impl Future<Output = T>) -> 
 enum Step {
     /// Ends the placeholder with this cas unique.
     End(u64, Option<CopiedItem>),
-    /// Reads an item that clients have read, so that a full server evicts the others first. It must follow the store at
+    /// Reads an item that is in use, so that a full server evicts the others first. It must follow the store at
     /// once. memcached soon moves a new item to its cold queue, and an item that is read there cannot be freed for up to
     /// a second. A full memcached then evicts up to ten items for one store, and still refuses it.
-    Read,
+    Read(Usage),
 }
 
 impl Step {
     fn write(&self, wire: &mut BytesMut, key: &[u8], now: UnixSeconds) -> Option<ReplyFormat> {
-        let Self::End(placeholder, item) = self else {
-            return peek(wire, key, b"c");
+        let (placeholder, item) = match self {
+            Self::End(placeholder, item) => (placeholder, item),
+            Self::Read(usage) => return usage.write_read(wire, key),
         };
         let value =
             (item.as_ref()).and_then(|item| Some((item.flags, item.exptime(now)?, item.data.clone())));
@@ -411,11 +424,15 @@ async fn return_tokens<'k>(
 
 /// Drops the items that the server has already. Another source or an earlier pass often brings all of a batch, and this
 /// needs no room at the source.
-async fn keep_lacking(to: &mut NewOwner, items: &mut VecDeque<&Listed>) -> io::Result<()> {
+async fn keep_lacking(
+    to: &mut NewOwner,
+    items: &mut VecDeque<&Listed>,
+    in_use: &InUse<'_>,
+) -> io::Result<()> {
     let keys = Vec::from_iter(items.iter().copied().map(|item| &item.key[..]));
     let (mut rest, mut lacking) = (&keys[..], BTreeSet::new());
     while let Some((room, keys)) = to.window.next(&mut rest).await {
-        lacking.extend(without_item(&mut to.connection, keys).await?);
+        lacking.extend(without_item(&mut to.connection, keys, in_use).await?);
         room.end();
     }
     items.retain(|item| lacking.contains(&item.key[..]));
@@ -423,9 +440,30 @@ async fn keep_lacking(to: &mut NewOwner, items: &mut VecDeque<&Listed>) -> io::R
 }
 
 /// Returns those of `keys` for which the server has no item, or only a placeholder.
-async fn without_item<'k>(connection: &mut Connection, keys: &[&'k [u8]]) -> io::Result<Vec<&'k [u8]>> {
-    let replies = ask_each(connection, keys, |key, wire| peek(wire, key, b"cfstu")).await?;
-    return_tokens(connection, keys.iter().copied(), &replies).await?;
+///
+/// A client's write or get may have brought an item there as a new key. So it is protected like a copy if it is `in_use`.
+async fn without_item<'k>(
+    connection: &mut Connection,
+    keys: &[&'k [u8]],
+    in_use: &InUse<'_>,
+) -> io::Result<Vec<&'k [u8]>> {
+    let mut reads = Vec::from_iter(keys.iter().map(|key| (*key, None)));
+    for key in keys {
+        if let Some(usage) = in_use.get(key) {
+            // That client's access is later than the listed one.
+            let usage = Usage {
+                idle_seconds: None,
+                ..*usage
+            };
+            reads.extend([(*key, Some(usage)); usage::READS]);
+        }
+    }
+    let read = |(key, usage): &(&[u8], Option<Usage>), wire: &mut BytesMut| match usage {
+        Some(usage) => usage.write_read(wire, key),
+        None => peek(wire, key, b"cfstu"),
+    };
+    let replies = ask_each(connection, &reads, read).await?;
+    return_tokens(connection, reads.iter().map(|(key, _)| *key), &replies).await?;
     let is_absent = |reply: &Reply| reply.is_miss() || reply.is_placeholder();
     let absent = keys
         .iter()

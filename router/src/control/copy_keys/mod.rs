@@ -18,6 +18,7 @@ mod progress;
 mod seen;
 mod source;
 mod unlisted;
+mod usage;
 
 pub(crate) use estimate::expected_seconds;
 pub(crate) use hits::own_hits;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use client::Version;
 use invalidation::Ledger;
 use servers::clock;
+use servers::internal::figures::IDLE_EVICTION_SECONDS;
 use servers::internal::own_window::OwnWindow;
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
@@ -48,6 +49,10 @@ pub(super) struct NewOwner {
     disk: Option<Disk>,
     /// The server's eviction statistics, by slab class.
     evictions: HashMap<u64, Evictions>,
+    /// Whether the server is a `cache-node`. It evicts items in use much later than `evictions` suggests.
+    is_node: bool,
+    /// After how many idle seconds it does, if at all.
+    idle_eviction_seconds: Option<u64>,
     looked: Option<Instant>,
 }
 
@@ -102,6 +107,8 @@ impl NewOwner {
             holds_placeholders,
             disk,
             evictions: HashMap::new(),
+            is_node: false,
+            idle_eviction_seconds: None,
             looked: None,
         })
     }
@@ -129,7 +136,13 @@ impl NewOwner {
         }
         let is_kept = |item: &Listed| {
             let evictions = item.class.and_then(|class| self.evictions.get(&class));
-            let evicted = evictions.and_then(|evictions| evictions.idle);
+            let mut evicted = evictions.and_then(|evictions| evictions.idle);
+            if self.is_node && item.is_in_use() && evicted.is_some() {
+                // An item with further turns outlasts those that the server evicts now.
+                evicted = self
+                    .idle_eviction_seconds
+                    .filter(|_| item.turns.unwrap_or(0) == 0);
+            }
             item.idle
                 .zip(evicted)
                 .is_none_or(|(idle, evicted)| idle <= evicted)
@@ -176,6 +189,13 @@ impl NewOwner {
                 (class, Evictions { count, idle })
             })
             .collect();
+        if self.evictions.values().any(|evictions| evictions.idle.is_some()) {
+            let stats = self.connection.stats().await?;
+            self.is_node = stats.contains_key("hearth_version");
+            self.idle_eviction_seconds = stats
+                .get(IDLE_EVICTION_SECONDS)
+                .and_then(|seconds| seconds.parse().ok());
+        }
         Ok(())
     }
 }
