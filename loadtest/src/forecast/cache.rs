@@ -1,6 +1,7 @@
 //! Simulates one server's memory. Stock memcached is modeled by its eviction rules, and a cache-node by its
 //! real store.
 
+use cache_node::embedded::internal::{is_first_hit, take_over_use, turns_left};
 use cache_node::embedded::{Change, NewItem, Read, Store, StoreConfig};
 use protocol::UnixSeconds;
 
@@ -47,6 +48,25 @@ impl Capacity {
             Self::Slabs(bytes) => Self::Slabs(bytes * factor),
         }
     }
+}
+
+/// The result of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Found {
+    Nothing,
+    Hit,
+    /// A hit that has just protected its item, which a cache-node reports to the routers.
+    FirstHit,
+}
+
+/// The use of an item.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Usage {
+    Unused,
+    /// At memcached.
+    Read,
+    /// At a cache-node, with this many further turns in its main queue.
+    Turns(u8),
 }
 
 /// The simulated item store of one server.
@@ -106,8 +126,16 @@ impl Cache {
 
     /// Reads a key and returns whether it was a hit. `now` is in seconds since the start.
     pub fn get(&mut self, key: &[u8], now: f64) -> bool {
+        self.read(key, now) != Found::Nothing
+    }
+
+    /// Like [`Cache::get`].
+    pub(crate) fn read(&mut self, key: &[u8], now: f64) -> Found {
         match self {
-            Self::Memcached { lru, .. } => lru.get(name(key), now),
+            Self::Memcached { lru, .. } => match lru.get(name(key), now) {
+                true => Found::Hit,
+                false => Found::Nothing,
+            },
             Self::CacheNode { store, touches } => {
                 let now = store.seconds(UnixSeconds(START.0 + whole(now)));
                 *touches += 1;
@@ -115,19 +143,55 @@ impl Cache {
                     *touches = 0;
                     store.tick(now, TICK_ITEMS);
                 }
-                store.get(store.lookup(key), now, Read::Plain, |item| item.is_some())
+                store.get(store.lookup(key), now, Read::Plain, |item| match item {
+                    None => Found::Nothing,
+                    Some(item) if is_first_hit(&item) => Found::FirstHit,
+                    Some(_) => Found::Hit,
+                })
             }
         }
     }
 
-    /// Whether a key's item has been read since it was stored. `None` if there is none. This is no read.
-    pub(crate) fn was_read(&self, key: &[u8], now: f64) -> Option<bool> {
+    /// Whether this is a cache-node that routers count as full.
+    pub(crate) fn is_full_node(&self) -> bool {
+        let Self::CacheNode { store, .. } = self else {
+            return false;
+        };
+        let counters = store.counters();
+        counters.evicted > 0 && counters.item_bytes >= counters.limit_bytes / 2
+            || counters.item_bytes >= counters.limit_bytes / 8 * 7
+    }
+
+    /// Gives a copy the use of its original, as a router does.
+    pub(crate) fn take_over(&mut self, key: &[u8], usage: Usage, now: f64) {
+        match (&*self, usage) {
+            (_, Usage::Unused) => {}
+            (Self::CacheNode { store, .. }, Usage::Turns(turns)) => {
+                take_over_use(
+                    store,
+                    key,
+                    turns,
+                    store.seconds(UnixSeconds(START.0 + whole(now))),
+                );
+            }
+            (_, Usage::Read | Usage::Turns(_)) => {
+                self.get(key, now);
+                self.get(key, now);
+            }
+        }
+    }
+
+    /// What a key list would show of a key. `None` if it has no item. This is no read.
+    pub(crate) fn usage(&self, key: &[u8], now: f64) -> Option<Usage> {
         match self {
-            Self::Memcached { lru, .. } => lru.was_read(name(key), now),
+            Self::Memcached { lru, .. } => match lru.was_read(name(key), now)? {
+                true => Some(Usage::Read),
+                false => Some(Usage::Unused),
+            },
             Self::CacheNode { store, .. } => {
                 let now = store.seconds(UnixSeconds(START.0 + whole(now)));
                 store.get(store.lookup(key), now, Read::Peek, |item| {
-                    item.map(|item| item.fetched)
+                    Some(turns_left(&item?).map_or(Usage::Unused, Usage::Turns))
                 })
             }
         }

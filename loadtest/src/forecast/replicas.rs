@@ -6,7 +6,7 @@
 
 use rand::RngExt as _;
 
-use super::cache::Cache;
+use super::cache::{Cache, Found};
 use crate::workload::seed::Random;
 
 /// The share of gets that go to another replica than the first, if none is on the client's machine.
@@ -29,9 +29,27 @@ impl Wanted<'_> {
         cache.get(self.name, self.now)
     }
 
+    fn is_read_twice_at(self, cache: &mut Cache) -> bool {
+        self.is_read_at(cache);
+        self.is_read_at(cache)
+    }
+
     fn repair(self, caches: &mut [Cache], from: usize, to: usize) {
         if self.is_read_at(&mut caches[from]) {
             caches[to].set(self.name, self.size, self.seconds_left, self.now);
+        }
+    }
+
+    /// The keep-alive after a hit at `hit`: in a full pool, reads the other replicas twice, and repairs those that are missing.
+    pub(crate) fn protect_others(self, caches: &mut [Cache], owners: &[usize], hit: usize) {
+        if owners.len() < 2 || !owners.iter().any(|owner| caches[*owner].is_full_node()) {
+            return;
+        }
+        for other in owners.iter().copied().filter(|owner| *owner != hit) {
+            if !self.is_read_twice_at(&mut caches[other]) {
+                self.repair(caches, hit, other);
+                self.is_read_twice_at(&mut caches[other]);
+            }
         }
     }
 
@@ -54,14 +72,17 @@ impl Wanted<'_> {
             (None, [first, ..]) => *first,
         };
         let mut others = owners.iter().copied().filter(|owner| *owner != first);
-        if self.is_read_at(&mut caches[first]) {
+        let found = caches[first].read(self.name, self.now);
+        if found != Found::Nothing {
             if local.is_some() && random.random_bool(KEEP_ALIVE) {
                 for other in others {
-                    self.is_read_at(&mut caches[other]);
-                    if !self.is_read_at(&mut caches[other]) {
+                    if !self.is_read_twice_at(&mut caches[other]) {
                         self.repair(caches, first, other);
                     }
                 }
+            }
+            if found == Found::FirstHit {
+                self.protect_others(caches, owners, first);
             }
             return true;
         }
@@ -69,8 +90,9 @@ impl Wanted<'_> {
         let second = others
             .next()
             .filter(|second| self.is_read_at(&mut caches[*second]));
-        second
-            .inspect(|second| self.repair(caches, *second, first))
-            .is_some()
+        let Some(second) = second else { return false };
+        self.repair(caches, second, first);
+        self.protect_others(caches, owners, second);
+        true
     }
 }

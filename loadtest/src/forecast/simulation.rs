@@ -159,7 +159,7 @@ impl<'a> Simulation<'a> {
         moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
         for &identity in &moving {
             let (place, name) = (place_of(identity), identity.to_le_bytes());
-            if self.caches[former[place]].was_read(&name, self.now).is_none() {
+            if self.caches[former[place]].usage(&name, self.now).is_none() {
                 continue;
             }
             let stored = self.stored[identity as usize];

@@ -22,7 +22,7 @@ use crate::cluster::{Behaviour, GUTTER_EXPTIME, Memory};
 use crate::drive::io_driver::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::fleet::{Fleet, Holders};
-use crate::forecast::{Cache, Capacity, Wanted};
+use crate::forecast::{Cache, Capacity, Found, Wanted};
 use crate::measure::causes::Observations;
 use crate::measure::caveat::Caveat;
 use crate::measure::recorder::Curves;
@@ -286,22 +286,23 @@ impl Servers {
             // The clients of a machine that is down go to the others.
             let mut up = machines.iter().copied().filter(|machine| self.up[*machine]);
             let machine = up.nth(self.random.random_range(0..up.clone().count().max(1)));
-            let wanted = Wanted {
-                name,
-                size: self.size(key, name),
-                seconds_left: self.seconds_left(key, at),
-                now: at,
-            };
+            let wanted = self.wanted(key, name, at);
             let nodes = self.nodes_of(key);
             return wanted.read(&mut self.caches, &nodes, machine, &mut self.random);
         }
         if self.holders.is_some() {
             // After a miss on the first replica, try the others and copy the item back to the first.
             let nodes = self.nodes_of(key);
-            return nodes.split_first().is_some_and(|(&first, others)| {
-                self.caches[first].get(name, at)
-                    || others.iter().any(|other| self.copy(key, name, *other, first, at))
-            });
+            let Some((&first, others)) = nodes.split_first() else {
+                return false;
+            };
+            let found = self.caches[first].read(name, at);
+            if found == Found::FirstHit {
+                self.wanted(key, name, at)
+                    .protect_others(&mut self.caches, &nodes, first);
+            }
+            return found != Found::Nothing
+                || others.iter().any(|other| self.copy(key, name, *other, first, at));
         }
         let Some(owner) = self.owner(key) else {
             return false;
@@ -313,6 +314,15 @@ impl Servers {
             .is_some_and(|old| self.copy(key, name, old, owner, at))
     }
 
+    fn wanted<'n>(&self, key: u32, name: &'n [u8], at: f64) -> Wanted<'n> {
+        Wanted {
+            name,
+            size: self.size(key, name),
+            seconds_left: self.seconds_left(key, at),
+            now: at,
+        }
+    }
+
     fn earlier_owner(&self, key: u32) -> Option<usize> {
         self.before
             .as_ref()
@@ -321,15 +331,12 @@ impl Servers {
 
     /// Copies an item with the rest of its TTL. Returns whether the node `from` has it.
     fn copy(&mut self, key: u32, name: &[u8], from: usize, to: usize, at: f64) -> bool {
-        let Some(was_read) = self.caches[from].was_read(name, at).filter(|_| self.up[from]) else {
+        let Some(usage) = self.caches[from].usage(name, at).filter(|_| self.up[from]) else {
             return false;
         };
         let (size, left) = (self.size(key, name), self.seconds_left(key, at));
         self.caches[to].set(name, size, left, at);
-        // A router reads such an item twice at its new server, so that a full one keeps it.
-        for _ in 0..2 * u8::from(was_read) {
-            self.caches[to].get(name, at);
-        }
+        self.caches[to].take_over(name, usage, at);
         true
     }
 
@@ -412,7 +419,7 @@ impl Servers {
         let holds = |holders: &Holders, key| holders.of(key).any(|holder| holder == node);
         for key in shuffled((0..keys.len()).filter(|key| holds(&holders, *key))) {
             let name = keys.text(key, &mut scratch);
-            if self.caches[node].was_read(name, at).is_none() {
+            if self.caches[node].usage(name, at).is_none() {
                 let mut others = before.unwrap_or(&holders).of(key);
                 others.any(|other| self.copy(key, name, other, node, at));
             }
@@ -473,7 +480,7 @@ impl Servers {
             let node = usize::from(owners[*key as usize]);
             self.up[node]
                 && self.caches[node]
-                    .was_read(self.keys.text(*key, &mut scratch), at)
+                    .usage(self.keys.text(*key, &mut scratch), at)
                     .is_some()
         };
         (0..self.keys.len())
