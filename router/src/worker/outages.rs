@@ -6,7 +6,7 @@
 use invalidation::internal::last_gap_end;
 
 use super::core::Core;
-use crate::route::state::recovery::renewal_deadline;
+use crate::route::engine::renewal::renewal_deadline;
 use crate::upstream::ServerConnection;
 use crate::upstream::connection::AdminState;
 

@@ -14,6 +14,7 @@ mod lost_tokens;
 pub(crate) mod own_deletes;
 pub(crate) mod queues;
 pub(crate) mod reloads;
+pub(crate) mod renewal;
 pub(crate) mod step;
 pub(crate) mod task;
 pub(crate) mod walk;

@@ -6,58 +6,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use invalidation::internal::{lease_end, lease_lapsed_for};
+use invalidation::internal::lease_end;
 use invalidation::{Ledger, ServerBacklog};
 use servers::clock::{self, Micros};
-use servers::server::FailureReply;
 
 use super::gate::Gate;
-use crate::route::engine::{
-    Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, WorkerContext,
-};
-use crate::wire::failure::UpstreamError;
-use crate::wire::fate::{Errors, Event, Fate};
-use crate::wire::reply::Reply;
+use crate::route::engine::renewal::{MEMBER_CHECKS_EVERY, abandoned};
+use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
 use crate::wire::request::{OwnedRequest, RequestRef};
 
 const CHECK_EVERY: Duration = Duration::from_millis(1);
-/// A member can have thousands of waiting requests, whose checks must leave it the CPU time to renew its lease.
-const MEMBER_CHECKS_EVERY: Duration = Duration::from_millis(10);
-/// How long a member's requests wait after its read lease has ended. Dalli bans a server that is silent for 2.1 s.
-const WAIT_AFTER_LEASE: Duration = Duration::from_millis(1800);
-/// The same after a pause. Without its coordinator, a member must be visible on the servers for two leases before it reads.
-pub(crate) const WAIT_AFTER_PAUSE: Duration = Duration::from_secs(3);
-
-/// Until when a member's requests wait for its read lease. `None` if it has the lease, or the wait is over.
-pub(crate) fn renewal_deadline(ledger: &Ledger, worker: &WorkerContext) -> Option<Micros> {
-    if host::without(host::Rule::RequestsAwaitReadLease) {
-        return None;
-    }
-    let now = worker.now.get();
-    let left = WAIT_AFTER_LEASE.saturating_sub(lease_lapsed_for(ledger)?);
-    let deadline = now
-        .after(left)
-        .max(worker.resumed_at.get().after(WAIT_AFTER_PAUSE));
-    (now < deadline).then_some(deadline)
-}
-
-/// Waits until a member has its read lease again, or until that deadline.
-pub(crate) async fn await_renewal(ledger: &Ledger, cx: &TaskContext) {
-    let longest = cx.now().after(WAIT_AFTER_PAUSE);
-    while renewal_deadline(ledger, cx.worker()).is_some() && cx.now() < longest {
-        cx.sleep(MEMBER_CHECKS_EVERY).await;
-    }
-}
-
-/// The reply to a store whose client has left during the wait. That client may have written the key again elsewhere.
-pub(crate) fn abandoned(request: &OwnedRequest, cx: &TaskContext) -> Option<Reply> {
-    let has_left = cx.worker().departed.borrow().contains(&cx.client?.bits());
-    let is_store = Fate::of(request.op, Event::LeftInPause(Errors::Shown)) == Fate::Forgotten;
-    (has_left && is_store).then_some(Reply::Failed {
-        error: UpstreamError::Shed,
-        gets: FailureReply::Error,
-    })
-}
 
 /// The route that replaces a worker's route tree meanwhile.
 pub(crate) struct Recovery {

@@ -10,8 +10,8 @@ use super::lease::is_taken_at;
 use super::member::Member;
 use super::owners::Owners;
 use super::uniques::tagged;
+use crate::route::engine::renewal::{WAIT_AFTER_PAUSE, renewal_deadline};
 use crate::route::engine::{Handle, TaskContext, WorkerContext};
-use crate::route::state::recovery::{WAIT_AFTER_PAUSE, renewal_deadline};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Op, OwnedRequest, RequestRef};
 

@@ -15,10 +15,9 @@ use super::pace::Pace;
 use super::restore::Repairs;
 use super::rivals::Rivals;
 use super::write::{Order, Purpose, Written, write};
-use crate::route::engine::TaskContext;
 use crate::route::engine::queues::KeyQueues;
+use crate::route::engine::{TaskContext, renewal};
 use crate::route::pool::held::Held;
-use crate::route::state::recovery;
 use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::{Kind, Reply};
@@ -168,8 +167,8 @@ impl Writes {
         if any.is_readable() || has_read_lease(ledger, any) {
             return Ok(());
         }
-        recovery::await_renewal(ledger, cx).await;
-        match recovery::abandoned(request, cx) {
+        renewal::await_renewal(ledger, cx).await;
+        match renewal::abandoned(request, cx) {
             Some(error) => Err(error),
             None if has_read_lease(ledger, any) => Ok(()),
             None => Err(Reply::server_error(
