@@ -108,6 +108,8 @@ impl<'m> Holds<'m> {
         }
         let mut reached = self.owners.in_order(&request.key, &request.hashed).holders;
         reached.retain(|holder| missed.iter().all(|member| !member.is(holder)));
+        // No client reads what the write leaves at such a server, and a new start would find it closed again.
+        reached.retain(|holder| !holder.stays_closed(&request.key));
         let is_clear = |holder: &&Member| {
             has_stayed_readable(&holder.ledger, &holder.account, &request.key, self.began_us)
         };

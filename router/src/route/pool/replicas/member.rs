@@ -52,6 +52,11 @@ impl Member {
         self.ledger.may_read_replica(&self.account, key)
     }
 
+    /// Whether a lost router has closed this server, so that no wait makes the key readable here.
+    pub(super) fn stays_closed(&self, key: &[u8]) -> bool {
+        !self.may_read(key) && invalidation::internal::stays_closed(&self.ledger, &self.account)
+    }
+
     /// Whether another router's write has just put a hold on the key here.
     pub(super) fn is_held(&self, key: &[u8]) -> bool {
         invalidation::internal::is_held(&self.ledger, &self.account, key)

@@ -281,10 +281,7 @@ impl<'m> Write<'m, '_> {
     /// A client that gets `STORED` expects to read the value. It could not, if a lost router has closed the last replica.
     fn withhold_unreadable(&mut self, from: usize, request: &OwnedRequest) {
         let leader = self.survey.leader;
-        let is_closed = |member: &Member| {
-            !member.may_read(&request.key)
-                && invalidation::internal::stays_closed(&member.ledger, &member.account)
-        };
+        let is_closed = |member: &Member| member.stays_closed(&request.key);
         let mut reached = self
             .survey
             .team
