@@ -11,15 +11,11 @@ use crate::admin::reads::Reads;
 
 /// The clients' misses for each miss of the LRU cache: if some keys are far more popular than others, and if all are
 /// equally popular.
-const PER_LRU_MISS: (f64, f64) = (0.65, 1.0);
+const PER_LRU_MISS: (f64, f64) = (0.65, 0.9);
 /// Popularity counts as skewed if the gets per byte of reuse distance fall to this share from one stretch to the next.
 const SKEWED_BELOW: f64 = 0.8;
 /// More memory also keeps more second replicas, so its gain per LRU miss falls with this power of its multiple.
 const FADING: f64 = -0.4;
-/// Full servers evict the replica that is seldom read, so the memory of a key grows only with this power of the
-/// replication factor. With more machines, a key's second replica is read even less.
-const OF_REPLICAS: f64 = 0.65;
-const OF_MACHINES: f64 = 1.1;
 /// A hit at the second server shows a key with one replica. A machine that stops costs this many hits for each of them.
 const LOST_PER_LATER_HIT: f64 = 0.75;
 /// With fewer sampled misses, they cannot be scaled to those that the clients have counted.
@@ -113,14 +109,8 @@ impl Model {
         if change == Change::MachineDown {
             return Some((1.0 - self.misses - self.lost_with_machine).max(0.0));
         }
-        let of_machines = if replicas > 1 { OF_MACHINES } else { 1.0 };
-        // Until servers evict, each key has all its replicas.
-        let of_copies = match self.avoidable > 0.0 || replicas < self.replicas {
-            true => OF_REPLICAS,
-            false => 1.0,
-        };
-        let factor = (machines as f64 / self.machines as f64).powf(of_machines)
-            * (self.replicas as f64 / replicas as f64).powf(of_copies);
+        // Keep-alives let a key that is in use keep all its replicas, also on full servers.
+        let factor = (machines * self.replicas) as f64 / (self.machines * replicas) as f64;
         Some(self.with_memory(memory * factor))
     }
 }
@@ -152,11 +142,11 @@ mod tests {
 
     #[test]
     fn each_row_is_within_three_points_of_simulated_members() {
-        let uniform = model([338.0, 153.0, 0.0], [1344.0, 1171.0, 824.0, 465.0, 63.0]);
-        let zipf = model([293.0, 45.0, 33.0], [903.0, 792.0, 652.0, 545.0, 448.0]);
+        let uniform = model([407.0, 105.0, 0.0], [1377.0, 1214.0, 871.0, 481.0, 52.0]);
+        let zipf = model([303.0, 34.0, 22.0], [922.0, 805.0, 661.0, 551.0, 454.0]);
         for (model, simulated) in [
-            (uniform, [0.662, 0.539, 0.436, 0.901, 0.332, 1.0, 0.974, 0.487]),
-            (zipf, [0.707, 0.687, 0.652, 0.756, 0.622, 0.806, 0.770, 0.661]),
+            (uniform, [0.599, 0.535, 0.389, 0.825, 0.298, 1.0, 0.973, 0.373]),
+            (zipf, [0.699, 0.672, 0.639, 0.744, 0.607, 0.803, 0.777, 0.633]),
         ] {
             for (change, simulated) in Change::ALL.into_iter().zip(simulated) {
                 let said = model.after(change).unwrap();
