@@ -36,9 +36,9 @@ use crate::wire::request::{Op, OwnedRequest, RequestRef};
 /// The most keys that a round takes from one server, and from the worker's own gets.
 const KEYS_MAX: usize = 256;
 /// The keys whose reads are sent together, and the replicas that are repaired together. A client's request can get behind
-/// that many.
+/// that many, and each repair holds its value in memory.
 const READS_AT_ONCE: usize = 32;
-const REPAIRS_AT_ONCE: usize = 8;
+const REPAIRS_AT_ONCE: usize = 2;
 /// A round drops the keys that it has not reached after this time.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 /// A server that owes this worker more replies is overloaded, and gets no keep-alives.

@@ -332,7 +332,11 @@ impl Reads {
                 }
                 let first = owners.members.get(usize::from(search.first));
                 if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
-                    cx.detach(repairs.of(first));
+                    if let ReplyRef::Encoded { bytes, .. } = reply
+                        && repairs.has_room_at(first, bytes.len())
+                    {
+                        cx.detach(repairs.of(first));
+                    }
                     if self.needs_keep_alives(owners, cx)
                         && let Some(last) = owners.members.get(usize::from(search.last))
                     {

@@ -25,6 +25,13 @@ use crate::wire::request::{OwnedRequest, RequestRef};
 /// the item too, unless it is refused.
 const TRIES: usize = 3;
 const PAUSE: Duration = Duration::from_millis(10);
+/// A repair holds its value several times. Gets start no further one while the running ones may be copying more than this.
+const RUNNING_BYTES_MAX: usize = 1 << 20;
+
+/// Whether another repair may start beside the `running` ones. Their values are taken to be as large as its own.
+const fn has_room(running: usize, value_bytes: usize) -> bool {
+    running.saturating_mul(value_bytes) <= RUNNING_BYTES_MAX
+}
 
 /// Copies the item to `to` from the first of `holders` that has it.
 pub(super) async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
@@ -91,6 +98,12 @@ impl Repairs {
         &self.to[member.place]
     }
 
+    /// Whether a get that has read `value_bytes` elsewhere may repair `member`.
+    pub(super) fn has_room_at(&self, member: &Member, value_bytes: usize) -> bool {
+        // Each repair has a reference to its route.
+        has_room(Rc::strong_count(self.of(member)) - 1, value_bytes)
+    }
+
     /// Repairs `members` in the background.
     pub(super) fn begin(&self, members: &[&Member], request: &OwnedRequest, cx: &TaskContext) {
         for member in members {
@@ -109,18 +122,25 @@ impl Repairs {
 
 /// Reads the key without its value at the owners in other zones, and repairs those that lack it. Both memcached and
 /// `cache-node` protect an item from its second read on.
-async fn keep_alive(owners: &Owners, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+async fn keep_alive(route: &Rc<Repair>, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
+    let owners = &route.owners;
     let (Some(near), Some(peek)) = (owners.near(&request.into()), request.peek().map(Rc::new)) else {
         return;
     };
-    if !Held::at(&near.handle, request, cx).await.is_ok_and(Held::is_item) {
+    let Some(describe) = request.describe() else {
+        return;
+    };
+    let found = cx.ask(&near.handle, &Rc::new(describe)).await;
+    if !Held::lasting(&found).is_ok_and(Held::is_item) {
         return;
     }
+    let value_bytes = usize::try_from(found.meta_flag(b's').unwrap_or(0)).unwrap_or(usize::MAX);
     let mut far = holders.to_vec();
     far.retain(|member| member.place != near.place && member.may_read(&request.key));
     far.iter().for_each(|member| cx.detach(&member.handle, &peek));
     for (member, reply) in far.iter().zip(ask_all(&far, &peek, cx)) {
-        if reply.await.is_miss() {
+        // The pool and this task have a reference to the route, and so has each other keep-alive.
+        if reply.await.is_miss() && has_room(Rc::strong_count(route).saturating_sub(2), value_bytes) {
             copy(member, holders, request, cx).await;
         }
     }
@@ -141,7 +161,7 @@ impl Route for Repair {
         Box::pin(async move {
             let holders = self.owners.of(&request.key, &request.hashed).holders;
             if self.to.is_none() {
-                keep_alive(&self.owners, &holders, &request, &cx).await;
+                keep_alive(&self, &holders, &request, &cx).await;
             } else if let Some(to) = holders.iter().find(|member| Some(member.place) == self.to) {
                 copy(to, &holders, &request, &cx).await;
             }
