@@ -115,8 +115,13 @@ fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_resta
         up["seconds"].as_u64() > so_far["seconds"].as_u64(),
         "{up} {so_far}"
     );
-    let (status, screen) = hearth(&second, "status");
-    assert_eq!(status, 0, "{screen}");
+    // The failed requests of the last seconds are a problem too.
+    eventually(TIMEOUT, "status has no problem", || {
+        match hearth(&second, "status") {
+            (0, _) => Ok(()),
+            (_, screen) => Err(screen),
+        }
+    });
     eventually(TIMEOUT, "the outage has a cost", || {
         work_until(&second, "cost");
         let is_it = |cost: &Value| {

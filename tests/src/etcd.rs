@@ -100,6 +100,21 @@ impl Etcd {
         );
     }
 
+    /// The values of all keys.
+    pub fn values(&self) -> Vec<String> {
+        let (_, reply) = scrape::post(
+            self.client,
+            "/v3/kv/range",
+            r#"{"key": "AA==", "range_end": "AA=="}"#,
+        );
+        let reply: serde_json::Value = serde_json::from_str(&reply).expect("etcd answers in JSON");
+        let pairs = reply["kvs"].as_array().into_iter().flatten();
+        let values = pairs.filter_map(|pair| BASE64.decode(pair["value"].as_str()?).ok());
+        values
+            .map(|value| String::from_utf8_lossy(&value).into_owned())
+            .collect()
+    }
+
     /// The TLS URL for a router's `--coordinator` flag.
     ///
     /// # Panics

@@ -96,7 +96,12 @@ fn a_new_router_notices_a_snapshot_that_is_older_than_what_another_one_has_seen(
     let server = node(Some(address), items.path());
     let first = router(address, &etcd.url());
     stores(&first, "new");
-    status_says(&first, 0, "");
+    // A router records the contents after its first changes to the cluster, and serves meanwhile.
+    until("the record has the server's contents", || {
+        etcd.values()
+            .iter()
+            .any(|record| record.contains(r#""contents":"#))
+    });
     stop(first);
     stop(server);
 
