@@ -2,6 +2,7 @@
 
 pub(crate) mod accept_queues;
 pub(crate) mod inherited;
+mod kernel_timer;
 pub(crate) mod ready;
 pub(crate) mod service_manager;
 pub(crate) mod socket;

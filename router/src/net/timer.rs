@@ -1,6 +1,6 @@
-//! Wakes workers at their deadlines from a separate thread. With its own timers, the runtime would read the
-//! clock three times per iteration and scan them. That costs 200 instructions per request, for timers that rarely
-//! fire.
+//! Wakes workers at their deadlines, by a [`KernelTimer`] or else from a separate thread. With its own timers, the runtime
+//! would read the clock three times per iteration and scan them. That costs 200 instructions per request, for timers that
+//! rarely fire.
 //!
 //! This thread also detects that the process was suspended, for example by SIGSTOP. A worker cannot detect that itself,
 //! because it also sleeps for long when it has no requests.
@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use servers::clock;
+
+use super::kernel_timer::KernelTimer;
 
 /// The thread runs at least this often.
 const BEAT: Duration = Duration::from_millis(100);
@@ -29,6 +31,7 @@ pub(crate) struct TimerThread {
 pub(crate) struct Timer {
     timers: Arc<TimerState>,
     number: usize,
+    kernel: Option<KernelTimer>,
 }
 
 #[derive(Default)]
@@ -90,14 +93,24 @@ impl TimerThread {
         state.resumed_at_us
     }
 
-    /// A timer that wakes `waker`.
+    /// A timer that wakes `waker`, also after a pause of the process. Call it in the runtime that runs `waker`'s task.
     pub(crate) fn timer(&self, waker: Waker) -> Timer {
+        // A simulation has neither the thread nor files.
+        let kernel = self.thread.as_ref().and_then(|_| KernelTimer::new(&waker));
+        Timer {
+            kernel,
+            ..self.timer_of_thread(waker)
+        }
+    }
+
+    fn timer_of_thread(&self, waker: Waker) -> Timer {
         let mut state = self.timers.state.lock();
         let number = state.sleepers.len();
         state.sleepers.push(Entry { at: None, waker });
         Timer {
             timers: Arc::clone(&self.timers),
             number,
+            kernel: None,
         }
     }
 }
@@ -115,6 +128,9 @@ impl Drop for TimerThread {
 impl Timer {
     /// Sets the timer to fire once, at `at` or shortly after. This replaces any earlier setting.
     pub(crate) fn ring_at(&self, at: Instant) {
+        if let Some(kernel) = &self.kernel {
+            return kernel.set(Some(at.saturating_duration_since(clock::now())));
+        }
         let mut state = self.timers.state.lock();
         if let Some(sleeper) = state.sleepers.get_mut(self.number) {
             sleeper.at = Some(at);
@@ -126,6 +142,21 @@ impl Timer {
         if state.nearest.is_none_or(|nearest| at < nearest) {
             state.nearest = Some(at);
             self.timers.changed.notify_one();
+        }
+    }
+
+    pub(crate) fn cancel(&self) {
+        if let Some(kernel) = &self.kernel {
+            kernel.set(None);
+        } else if let Some(sleeper) = self.timers.state.lock().sleepers.get_mut(self.number) {
+            sleeper.at = None;
+        }
+    }
+
+    /// Call this after each wake-up, or the next one may be lost.
+    pub(crate) fn taken(&self) {
+        if let Some(kernel) = &self.kernel {
+            kernel.listen();
         }
     }
 }
@@ -191,7 +222,7 @@ mod tests {
     fn timers_fire_once_and_never_early() {
         let thread = TimerThread::start().unwrap();
         let (sender, receiver) = channel();
-        let timer = |name| thread.timer(Waker::from(Arc::new(NamedWaker(name, sender.clone()))));
+        let timer = |name| thread.timer_of_thread(Waker::from(Arc::new(NamedWaker(name, sender.clone()))));
         let (late, moved, soon) = (timer(1), timer(2), timer(3));
         let now = clock::now();
         let after = |millis| now + Duration::from_millis(millis);
@@ -208,5 +239,37 @@ mod tests {
         }
         drop(thread);
         assert!(receiver.try_recv().is_err(), "each rings once");
+    }
+
+    #[test]
+    fn a_worker_s_timer_fires_each_time_unless_it_is_cancelled() {
+        let thread = TimerThread::start().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            let (sender, receiver) = channel();
+            let timer = |name| thread.timer(Waker::from(Arc::new(NamedWaker(name, sender.clone()))));
+            let (cancelled, kept) = (timer(1), timer(2));
+            for _ in 0..3 {
+                let due = clock::now() + Duration::from_millis(20);
+                cancelled.ring_at(due - Duration::from_millis(10));
+                cancelled.cancel();
+                kept.ring_at(due);
+                let woken = loop {
+                    tokio::task::yield_now().await;
+                    if let Ok(woken) = receiver.try_recv() {
+                        break woken;
+                    }
+                };
+                // A pause of the test wakes all timers.
+                if thread.resumed_at_us() > 0 {
+                    return;
+                }
+                assert!(woken.0 == 2 && woken.1 >= due, "{woken:?}");
+                kept.taken();
+            }
+        });
     }
 }

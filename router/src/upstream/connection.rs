@@ -397,6 +397,9 @@ impl ServerConnection {
     #[inline(always)]
     pub(super) fn launch(&mut self, mut asked: PendingRequest, cost: usize, now: Micros) {
         asked.load = self.window.send(cost);
+        if self.flight.is_empty() {
+            self.next_attempt_late = None;
+        }
         if asked.watcher != Watcher::NONE || asked.attempt != Attempt::NONE {
             self.has_watchers |= asked.is_watched();
             self.next_attempt_late = self.next_attempt_late.or_else(|| asked.attempt.late_at(now));
@@ -755,6 +758,11 @@ impl ServerConnection {
     /// Whether any request still awaits a reply on this connection.
     pub(crate) fn awaits_replies(&self) -> bool {
         self.flight.oldest().is_some() || self.has_waiting()
+    }
+
+    /// Whether the server owes no reply, not even one that would be too late.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.flight.is_empty()
     }
 
     /// Marks the server as removed from the configuration. Returns true once no request awaits a reply.

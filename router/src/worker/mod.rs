@@ -79,6 +79,8 @@ const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(20);
 const PANICS_MAX: u32 = 100;
 /// Shortest delay for which the worker's timer is set.
 const TICK_MIN: Duration = Duration::from_millis(2);
+/// A needless timer is cancelled only when it is this near. Until then, it saves later requests from setting their own.
+const CANCEL_WITHIN: Duration = Duration::from_millis(50);
 
 /// A message from the main thread to a worker.
 pub(crate) enum Control {
@@ -303,6 +305,7 @@ impl Worker {
                 }
                 Token::Timer => {
                     self.timer_waker.taken();
+                    self.timer.taken();
                     // The timer may have fired after this iteration read the clock. It fires only once, so an idle
                     // worker would never see that the deadline has passed.
                     self.core.set_time(self.time());
@@ -499,10 +502,23 @@ impl Worker {
         !busy_poll.is_zero() && self.core.now < self.worked_at.after(busy_poll) && self.core.awaits_replies()
     }
 
+    /// Whether the timer would soon wake the worker for requests that have been answered.
+    fn is_timer_needless(&self) -> bool {
+        self.timer_at.is_some_and(|at| {
+            at <= self.core.now.after(CANCEL_WITHIN)
+                && self.core.servers.iter().all(|(_, upstream)| upstream.is_quiet())
+                && nearer(self.core.deadline(), self.accept_again).is_none_or(|deadline| deadline > at)
+        })
+    }
+
     /// Sets the timer to the nearest deadline. Schedules another poll if `again` is set or sockets are still
     /// ready.
     fn arm(&mut self, again: bool, cx: &mut Context<'_>) {
         let touched = self.core.nearest.take();
+        let is_needless = self.is_timer_needless();
+        if is_needless {
+            self.timer_at = None;
+        }
         let nearest = if self.timer_at.is_none() {
             self.core.deadline()
         } else {
@@ -510,7 +526,7 @@ impl Worker {
         };
         let drain_check = self.draining.then(|| self.core.now.after(DRAIN_CHECK_EVERY));
         let nearest = nearer(nearest, drain_check.or(self.accept_again));
-        // Never move the timer to a later time. Otherwise a busy worker would postpone it in every loop
+        // Never move a timer that is needed to a later time. Otherwise a busy worker would postpone it in every loop
         // iteration, and it would never fire.
         if let Some(nearest) = nearest.map(|nearest| nearest.max(self.core.now.after(TICK_MIN)))
             && self.timer_at.is_none_or(|at| nearest < at)
@@ -518,6 +534,8 @@ impl Worker {
             self.timer_at = Some(nearest);
             self.timer
                 .ring_at(self.started + Duration::from_micros(nearest.0));
+        } else if is_needless {
+            self.timer.cancel();
         }
         if again || !self.core.ready.is_empty() {
             // Yield, so that the runtime checks for new I/O events before the worker's next loop iteration.
