@@ -97,6 +97,7 @@ pub(crate) struct Core {
     pub batch: Option<Batch>,
     pub lines: Vec<ServerId>,
     pub expected: Expected,
+    pub(super) multigets_routed: u64,
     pub(super) backpressure: Backpressure,
     pub(super) client_memory: ClientMemory,
     /// The server connection into whose send buffer a request is currently being written.
@@ -196,6 +197,7 @@ impl Core {
             batch: None,
             lines: Vec::new(),
             expected: Expected::default(),
+            multigets_routed: 0,
             backpressure: Backpressure::default(),
             client_memory: ClientMemory::default(),
             writing: None,

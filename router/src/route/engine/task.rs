@@ -105,6 +105,8 @@ pub(crate) struct WorkerContext {
     /// The time limit and the pool to fall back on for the get that is being sent, if another replica could
     /// answer it too.
     pub attempt: Cell<Attempt>,
+    /// Differs from one multiget to the next, and is `None` unless the keys of one are being routed.
+    pub multiget: Cell<Option<u64>>,
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,

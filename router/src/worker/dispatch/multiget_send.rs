@@ -185,6 +185,7 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
         None => Multiget::new(client, seq, op),
     };
     let id = core.sessions.multigets.insert_with(|_| retrieval);
+    core.multigets_routed += 1;
     Some(Opened {
         id,
         client,
@@ -216,6 +217,7 @@ pub(super) fn ask(
         touch: get.touch,
         key: 0,
     });
+    core.calls.worker.multiget.set(Some(core.multigets_routed));
     let has_nul = screening::has_nul(get.keys.as_wire());
     let mut asked = 0;
     for key in get.keys {
@@ -255,6 +257,7 @@ pub(super) fn ask(
         }
     }
     core.batch = None;
+    core.calls.worker.multiget.set(None);
     core.sessions.counters.requests.count(op, asked as u64);
     asked
 }
@@ -273,6 +276,7 @@ pub(super) fn close(core: &mut Core, id: MultigetId) {
 /// Cleans up after a panic while routing a multiget, and closes the client. Unfinished lines are still sent,
 /// because handles may wait for their keys.
 pub(crate) fn abandon(core: &mut Core, batch: Batch) {
+    core.calls.worker.multiget.set(None);
     close(core, batch.id);
     core.abandon_retrieval(batch.id);
 }

@@ -56,6 +56,13 @@ impl Side {
     }
 }
 
+/// The finalizer of SplitMix64.
+const fn mix(mut number: u64) -> u64 {
+    number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ number >> 31
+}
+
 /// The servers of one key.
 pub(super) struct Team<'m> {
     /// The servers that get its value, the leader first.
@@ -200,6 +207,16 @@ impl Owners {
     pub(super) fn all_warm(&self, request: &RequestRef<'_>) -> Vec<&Member> {
         let places = self.warm().owners(request.key, request.hashed);
         places.map(|place| &self.members[place]).collect()
+    }
+
+    /// The owner that the `multiget` with this number prefers, among those that have the items and can be read. Each
+    /// multiget ranks the servers in its own random order, so its keys go to few of them, and the load stays even.
+    pub(super) fn first_for_multiget(&self, request: &RequestRef<'_>, multiget: u64) -> Option<&Member> {
+        let places = self.warm().owners(request.key, request.hashed);
+        places
+            .map(|place| &self.members[place])
+            .filter(|owner| !owner.is_filling() && owner.may_read(request.key))
+            .min_by_key(|owner| mix(multiget << 16 | owner.place as u64))
     }
 
     /// How many owners with the items each key has.

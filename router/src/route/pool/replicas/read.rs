@@ -496,6 +496,12 @@ impl Reads {
                 (near, share.is_some_and(|share| self.draw() < share))
             }
             None if self.reading.from == ReadFrom::Nearest => return nearest(owners, request, is_hot()),
+            None if owners.has_near_owners()
+                && let Some(multiget) = cx.worker.multiget.get()
+                && let Some(owner) = owners.first_for_multiget(request, multiget) =>
+            {
+                return owner;
+            }
             None => {
                 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
                 let (drawn, replicas) = (self.draw(), owners.replicas() as f64);
