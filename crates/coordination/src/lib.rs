@@ -20,6 +20,7 @@ mod connection;
 pub mod contents;
 pub mod store;
 
+mod peer_watches;
 pub mod records;
 mod term;
 

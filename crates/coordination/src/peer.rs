@@ -1,5 +1,6 @@
 //! A client for the coordination store that another router serves on its admin port.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,10 +11,17 @@ use service::admin::Token;
 
 use super::http::{Answer, Question, REPLY_TIMEOUT, Servers};
 use super::own::served::{OpenSession, SessionOrder, Written};
+use super::peer_watches::{Subject, Watches};
 use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 
 #[derive(Debug)]
 pub struct Peer {
+    client: Arc<Client>,
+    watches: Watches,
+}
+
+#[derive(Debug)]
+struct Client {
     servers: Servers,
     token: Option<Token>,
     /// The digest of the term that this router follows. A coordinator of another term refuses the requests.
@@ -21,12 +29,13 @@ pub struct Peer {
 }
 
 pub(crate) mod of_term {
-    use super::{Peer, Token};
+    use super::{Arc, Client, Peer, Servers, Token, Watches};
 
     pub fn peer_of_term(address: String, token: Option<Token>, term: Option<String>) -> Peer {
+        let servers = Servers::new(vec![address], None);
         Peer {
-            term,
-            ..Peer::new(address, token)
+            client: Arc::new(Client { servers, token, term }),
+            watches: Watches::default(),
         }
     }
 }
@@ -34,13 +43,11 @@ pub(crate) mod of_term {
 impl Peer {
     /// A client for the store of the router with the admin address `address`. `token` authorises changes.
     pub fn new(address: String, token: Option<Token>) -> Self {
-        Self {
-            servers: Servers::new(vec![address], None),
-            token,
-            term: None,
-        }
+        of_term::peer_of_term(address, token, None)
     }
+}
 
+impl Client {
     async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
         let secret = self.token.as_ref().map(Token::secret).transpose();
         let secret = secret.map_err(|error| StoreError::Refused(format!("--admin-token: {error}")))?;
@@ -81,11 +88,11 @@ impl Store for Peer {
     /// The prefix is put into the URL as it is, because cluster names need no escaping.
     async fn read(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         let path = format!("/store?prefix={prefix}");
-        good(&self.ask(Question::new(&path, None)).await?)
+        good(&self.client.ask(Question::new(&path, None)).await?)
     }
 
     async fn swap(&self, swap: Swap) -> Result<Swapped, StoreError> {
-        let answer = self.post("/store/swap", &swap).await?;
+        let answer = self.client.post("/store/swap", &swap).await?;
         if answer.status == StatusCode::CONFLICT {
             return Ok(Swapped::Refused);
         }
@@ -93,23 +100,36 @@ impl Store for Peer {
     }
 
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
-        let path = format!("/store/watch?prefix={prefix}&after={since}");
-        let question = Question {
-            patience: WATCH_MAX + REPLY_TIMEOUT,
-            ..Question::new(&path, None)
+        let subject = Subject {
+            prefix: prefix.to_owned(),
+            since,
+            failures: self.client.servers.failures(),
         };
-        good(&self.ask(question).await?)
+        let client = Arc::clone(&self.client);
+        let path = format!("/store/watch?prefix={prefix}&after={since}");
+        let request = async move {
+            let question = Question {
+                patience: WATCH_MAX + REPLY_TIMEOUT,
+                ..Question::new(&path, None)
+            };
+            good(&client.ask(question).await?)
+        };
+        self.watches.wait(subject, || Box::pin(request)).await
     }
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let answer = self.post("/store/session", &SessionOrder { ttl_ms }).await?;
+        let answer = self
+            .client
+            .post("/store/session", &SessionOrder { ttl_ms })
+            .await?;
         good::<OpenSession>(&answer).map(|session| session.id)
     }
 
     async fn renew(&self, session: SessionId) -> Result<(), StoreError> {
         good(
             &self
+                .client
                 .post("/store/session/renew", &OpenSession { id: session })
                 .await?,
         )

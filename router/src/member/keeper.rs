@@ -37,7 +37,7 @@ impl Membership {
             return std::future::pending().await;
         };
         let (paused, reaching) = (Arc::clone(self), Arc::clone(self));
-        host::spawn(async move { paused.pauses.watch().await });
+        host::spawn(async move { paused.pauses.watch(&paused.shared).await });
         host::spawn(async move { reaching.watch_quorum().await });
         let mut keeper = Keeper {
             membership: self,
@@ -102,7 +102,11 @@ impl Keeper<'_> {
                 own.member.problems = problems;
                 own.member.has_earlier_release = has_earlier_release;
             });
-            sleep(pause).await;
+            if pause == USUAL {
+                self.membership.shared.next_beat(USUAL).await;
+            } else {
+                sleep(pause).await;
+            }
         }
     }
 

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use servers::clock;
 
+use crate::shared::Shared;
+
 const TICK: Duration = Duration::from_millis(500);
 const GAP_MAX: Duration = Duration::from_millis(1200);
 
@@ -27,10 +29,10 @@ impl Pauses {
         *since
     }
 
-    pub(super) async fn watch(&self) -> Infallible {
+    pub(super) async fn watch(&self, shared: &Shared) -> Infallible {
         loop {
             self.awake_since();
-            tokio::time::sleep(TICK).await;
+            shared.next_beat(TICK).await;
         }
     }
 }

@@ -15,7 +15,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use invalidation::internal::{Majority, READ_LEASE, half_answered_since, polled_servers, set_majority};
 use servers::clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::membership::Membership;
@@ -65,7 +65,9 @@ impl Membership {
             if *shared.reach.borrow() != reach && shared.reach.send_replace(reach) == Reach::Minority {
                 info!(event = "minority_ended", "this member serves again");
             }
-            sleep(if reach == Reach::Unknown { START_TICK } else { TICK }).await;
+            shared
+                .next_beat(if reach == Reach::Unknown { START_TICK } else { TICK })
+                .await;
         }
     }
 

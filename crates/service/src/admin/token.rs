@@ -1,8 +1,11 @@
 //! The token that authorizes changes through an admin port. It is read from a file, so that it never appears
 //! on a command line.
 
-use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fmt, fs, io};
 
 use crate::secret_file;
 use crate::text_file::{self, TextError};
@@ -12,10 +15,33 @@ const LEN_MAX: u64 = 4096;
 /// The minimum length of a token, in bytes. A shorter token could be guessed.
 const LEN_MIN: usize = 16;
 
-/// A token file. It is read on every use, so the token can be rotated by rewriting the file.
-#[derive(Debug, Clone)]
+/// A file that has changed more recently could change again without getting another timestamp.
+const SETTLED_AFTER: Duration = Duration::from_secs(3);
+
+/// A token file. Each use checks it for changes, so the token can be rotated by rewriting the file.
+#[derive(Clone)]
 pub struct Token {
     file: PathBuf,
+    last_read: Arc<Mutex<Option<(Version, String)>>>,
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Token({})", secret_file::name(&self.file))
+    }
+}
+
+/// The device and inode of a file, and the seconds and nanoseconds of its last change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Version([u64; 2], [i64; 2]);
+
+impl Version {
+    /// `None` if a further change could keep the version.
+    fn of(file: &Path) -> Option<Self> {
+        let found = fs::metadata(file).ok()?;
+        let is_settled = found.modified().ok()?.elapsed().ok()? > SETTLED_AFTER;
+        is_settled.then(|| Self([found.dev(), found.ino()], [found.ctime(), found.ctime_nsec()]))
+    }
 }
 
 /// Why a token file cannot be used.
@@ -47,16 +73,30 @@ impl Token {
     pub fn new(file: &Path) -> Result<Self, TokenError> {
         let token = Self {
             file: file.to_owned(),
+            last_read: Arc::default(),
         };
         token.secret()?;
         Ok(token)
     }
 
-    /// Reads the current token from the file.
+    /// The token that the file has now.
     ///
     /// # Errors
     /// Fails if the file cannot be read, or if the token is invalid.
     pub fn secret(&self) -> Result<String, TokenError> {
+        let version = Version::of(&self.file);
+        let last_read = || self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((known, secret)) = &*last_read()
+            && Some(*known) == version
+        {
+            return Ok(secret.clone());
+        }
+        let secret = self.read()?;
+        *last_read() = version.map(|version| (version, secret.clone()));
+        Ok(secret)
+    }
+
+    fn read(&self) -> Result<String, TokenError> {
         let text = text_file::read(&self.file, LEN_MAX).map_err(|error| TokenError::File {
             file: self.file.clone(),
             source: match error {
@@ -105,5 +145,27 @@ mod tests {
         }
         std::fs::write(&file, "another-secret-of-length").unwrap();
         assert!(token.is(b"another-secret-of-length") && !token.is(b"0123456789abcdef"));
+    }
+
+    #[test]
+    fn an_old_file_is_read_once_and_its_replacement_or_removal_is_noticed_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, new] = ["token", "new"].map(|name| directory.path().join(name));
+        let put_old_file = |secret: &str| {
+            std::fs::write(&new, secret).unwrap();
+            let opened = std::fs::File::options().write(true).open(&new).unwrap();
+            opened.set_modified(std::time::UNIX_EPOCH).unwrap();
+            std::fs::rename(&new, &file).unwrap();
+        };
+        put_old_file("0123456789abcdef");
+        let token = Token::new(&file).unwrap();
+        assert!(token.last_read.lock().unwrap().is_some());
+        assert!(!format!("{token:?}").contains("0123456789abcdef"));
+        put_old_file("fedcba9876543210");
+        assert_eq!(token.secret().unwrap(), "fedcba9876543210");
+        std::fs::write(&file, "0000000000000000").unwrap();
+        assert_eq!(token.secret().unwrap(), "0000000000000000");
+        std::fs::remove_file(&file).unwrap();
+        assert!(token.secret().is_err());
     }
 }
