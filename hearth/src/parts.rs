@@ -10,8 +10,18 @@ use router::embedded::internal as proxy;
 
 use crate::options::{Options, SERVER_PORT};
 
-/// The default of each part, as in memcached. The machine also runs an application.
+/// The most threads that each part has by default, as in memcached. The machine also runs an application.
 const THREADS_MAX: usize = 4;
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+/// Each thread of a router sends its own packets to each server, so fewer threads put more requests into one. The other
+/// half of the cores is for the server's threads, which take those packets.
+fn router_threads(cores: usize) -> usize {
+    cores.div_ceil(2).min(THREADS_MAX)
+}
 
 /// A command line that grows.
 #[derive(Default, Clone)]
@@ -32,12 +42,11 @@ impl Words {
     }
 
     /// Adds the options that both parts get.
-    fn with_common(self, options: &Options) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    fn with_common(self, options: &Options, default_threads: usize) -> Self {
         let threads = options
             .threads
             .clone()
-            .unwrap_or_else(|| cores.min(THREADS_MAX).to_string());
+            .unwrap_or_else(|| default_threads.to_string());
         self.with("-t", Some(threads))
             .with("-I", options.max_item_size.as_ref())
     }
@@ -61,7 +70,7 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
             "--drain-timeout 1s -c 4096",
             if tls.is_some() { "-Z" } else { "" },
         ])
-        .with_common(options)
+        .with_common(options, cores().min(THREADS_MAX))
         .with("-l", Some(ip.to_string()))
         .with("-p", Some(SERVER_PORT.to_string()))
         .with("-m", options.memory_limit.as_ref())
@@ -111,7 +120,7 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
 pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, String> {
     let words = Words::default()
         .all(&["--drain-timeout 3s --spool-sync each --flush-all-policy broadcast"])
-        .with_common(options)
+        .with_common(options, router_threads(cores()))
         // A get reads the replica in the router's zone first.
         .with("--zone", Some(options.zone.as_deref().unwrap_or(name)))
         .with("--conn-limit", options.conn_limit.as_ref())
@@ -226,6 +235,12 @@ mod tests {
             ),
             (2, 1 << 30)
         );
+    }
+
+    #[test]
+    fn the_router_has_a_thread_for_two_cores() {
+        assert_eq!([1, 2, 3, 4, 8, 64].map(router_threads), [1, 1, 2, 2, 4, 4]);
+        assert_eq!(lines(&[]).unwrap().0.options().threads, router_threads(cores()));
     }
 
     #[test]
