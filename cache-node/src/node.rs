@@ -71,7 +71,7 @@ pub(crate) struct Node {
     pub(crate) scans: Arc<()>,
     /// The listening sockets.
     pub(crate) listeners: Vec<Listener>,
-    /// The shared state of each worker thread.
+    /// The shared state of each worker thread, and then of each thread that calls the node through a link.
     pub(crate) workers: Box<[WorkerState]>,
     /// Number of open client connections.
     pub(crate) connections: AtomicUsize,
@@ -278,6 +278,13 @@ impl Node {
         }
         node.share_memory();
         Ok(node)
+    }
+
+    /// Gives so many further threads their own counters, because each set has only one writer.
+    pub(crate) fn add_callers(&mut self, callers: usize) {
+        self.workers = (0..self.config.threads + callers)
+            .map(|_| WorkerState::default())
+            .collect();
     }
 
     /// Saves the store to the `--persist` directory or to flash, if configured. The store must no longer be in

@@ -18,7 +18,7 @@ const NAME_MAX_BYTES: usize = 63;
     args_override_self = true,
     help_template = "{usage-heading} {usage}\n{options}{after-help}",
     override_usage = "hearth serve [--join A,B,C --admin-token FILE] [OPTIONS]",
-    after_help = "Also --zone NAME, and memcached's -t THREADS, -c CLIENTS and -I SIZE.\nThen `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
+    after_help = "Also --zone NAME, --dial-own-server, memcached's -t THREADS, -c CLIENTS, -I SIZE\nThen `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
 )]
 pub(crate) struct Options {
     /// Some or all machines [default: only this one]
@@ -72,7 +72,9 @@ pub(crate) struct Options {
     /// Additional port for TLS clients
     #[arg(long, value_name = "PORT", requires = "tls_cert")]
     pub tls_port: Option<String>,
-    // The help names these four in one line.
+    // The help names these five in one line.
+    #[arg(long, hide = true)]
+    pub dial_own_server: bool,
     #[arg(long, hide = true, value_parser = name)]
     pub zone: Option<String>,
     #[arg(short, long, hide = true)]

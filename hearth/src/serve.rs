@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -13,7 +14,8 @@ use admin_api::member::{Member, Server, Stage};
 use cache_node::embedded::internal as node;
 use router::OwnZone;
 use router::embedded::internal::{
-    self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Security, Wishes,
+    self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Security, Stream,
+    Wishes,
 };
 use service::admin::Token;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -35,22 +37,26 @@ fn lock(server: &Running) -> MutexGuard<'_, Option<node::Started>> {
     server.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Shows the server's reports on the router's admin port.
-struct Reports(Running);
+/// The server as its router sees it.
+struct Neighbour(Running);
 
-impl Reports {
+impl Neighbour {
     fn of_server(&self) -> Option<node::Reports> {
         lock(&self.0).as_ref().map(node::Started::reports)
     }
 }
 
-impl OwnServer for Reports {
+impl OwnServer for Neighbour {
     fn metrics(&self) -> Option<String> {
         self.of_server().map(|reports| reports.metrics().text())
     }
 
     fn contents(&self) -> Option<String> {
         self.of_server().map(|reports| reports.contents().to_string())
+    }
+
+    fn connect(&self, address: SocketAddr, worker: usize) -> Option<Box<dyn Stream>> {
+        Some(Box::new(lock(&self.0).as_ref()?.connect(address, worker)?))
     }
 }
 
@@ -197,7 +203,7 @@ impl<'o> Prepared<'o> {
             .server
             .take()
             .map(|line| self.opener(line, Arc::clone(&server)));
-        self.identity.own_server = Some(Arc::new(Reports(Arc::clone(&server))));
+        self.identity.own_server = Some(Arc::new(Neighbour(Arc::clone(&server))));
         let opened = self.identity.open(open).map_err(Refused);
         let server_field = self
             .identity
@@ -282,6 +288,9 @@ impl<'o> Prepared<'o> {
 
     /// Returns the function that starts the server, and puts it into `running`.
     fn opener(&self, mut line: node::Line, running: Running) -> OpenServer {
+        if !self.options.dial_own_server {
+            line.allow_callers(self.router.threads());
+        }
         if self.options.persist.is_none() {
             match directories::in_shared_memory(&self.state, line.config.memory_limit_bytes) {
                 Ok(path) => line.config.persist = Some(path),

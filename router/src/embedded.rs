@@ -209,9 +209,11 @@ pub mod internal {
     use std::sync::{Arc, OnceLock};
 
     pub use control::internal::role::Security;
+    pub use servers::stream::Stream;
 
+    pub use crate::args::OwnServer;
     use crate::args::{CommandLine, Host, Options, hints};
-    pub use crate::member::{Ending, Identity, OpenServer, OwnServer, SavedItems, Wishes};
+    pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
     pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
     use crate::startup;
     use crate::startup::running::{Running, Signals};
@@ -235,6 +237,11 @@ pub mod internal {
 
         pub const fn options_mut(&mut self) -> &mut Options {
             &mut self.0.options
+        }
+
+        /// The number of worker threads.
+        pub fn threads(&self) -> usize {
+            startup::workers::count(&self.0.options)
         }
 
         /// Starts the log of the whole process.
@@ -267,6 +274,7 @@ pub mod internal {
         ) -> Result<Started, String> {
             self.0.host = Some(Host {
                 presence: identity.presence.clone(),
+                own_server: identity.own_server.clone(),
                 clients: ports.clients,
                 local_admin: ports.local_admin,
                 other_bytes,

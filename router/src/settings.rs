@@ -1,6 +1,7 @@
 //! The settings from the command line. They never change while the router runs.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config_file::BuildContext;
@@ -10,7 +11,7 @@ use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
 use crate::args::Advertise;
-use crate::args::{CommandLine, FlushPolicy, Options};
+use crate::args::{CommandLine, FlushPolicy, Options, OwnServer};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -66,6 +67,7 @@ pub(crate) struct Settings {
     pub options: Vec<(String, String)>,
     /// Set if the router is a part of `hearth serve`.
     pub member: Option<tokio::sync::watch::Sender<control::internal::role::Presence>>,
+    pub own_server: Option<Arc<dyn OwnServer>>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,
 }
@@ -125,6 +127,7 @@ impl Settings {
             started: clock::now(),
             options: shown_options(options, threads),
             member: line.host.as_ref().map(|host| host.presence.clone()),
+            own_server: line.host.as_ref().and_then(|host| host.own_server.clone()),
             needs_half: line.host.is_some()
                 && options.coordinator.is_some()
                 && (line.has_default_partition

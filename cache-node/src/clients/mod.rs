@@ -55,7 +55,7 @@ pub(crate) struct Client {
     last_progress_at: AtomicU32,
     /// This client's stored buffers, and the bytes that they count towards the limit of [`ConnectionMemory`].
     holding: Mutex<Holding>,
-    /// The client id shown to operators: its file descriptor.
+    /// The client id shown to operators: its file descriptor, or a negative number if it has none.
     number: i32,
     /// The [`CloseReason`] to report when the connection closes.
     close_reason: AtomicU8,
@@ -70,6 +70,8 @@ pub(crate) enum Peer {
     Tcp { remote: SocketAddr, local: SocketAddr },
     /// A client on the Unix socket.
     Unix { path: Arc<PathBuf> },
+    /// A thread of this process.
+    Local,
 }
 
 impl fmt::Display for Peer {
@@ -77,6 +79,7 @@ impl fmt::Display for Peer {
         match self {
             Self::Tcp { remote, .. } => remote.fmt(f),
             Self::Unix { path } => write!(f, "unix:{}", path.display()),
+            Self::Local => f.write_str("local"),
         }
     }
 }

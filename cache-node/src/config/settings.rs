@@ -330,6 +330,8 @@ pub(crate) struct Additions {
     pub(crate) is_member: bool,
     /// Whether the operator has chosen `--connection-memory`.
     pub(crate) has_connection_memory: bool,
+    /// How many threads of the process may call the server through a link.
+    pub(crate) callers: usize,
 }
 
 impl Settings {

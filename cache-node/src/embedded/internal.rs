@@ -1,6 +1,7 @@
 //! The server as a part of `hearth serve`. These items may change in any release.
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -9,6 +10,7 @@ use tracing::warn;
 
 pub use crate::admin::Reports;
 use crate::config::{Additions, Config, Detach, Invocation, container, parse_with_additions};
+pub use crate::net::Link;
 use crate::net::{self, StartError};
 use crate::store::{Item, Seconds, Store};
 
@@ -118,6 +120,11 @@ impl Line {
         }
     }
 
+    /// Lets so many threads [connect](Started::connect) without a socket.
+    pub const fn allow_callers(&mut self, threads: usize) {
+        self.additions.callers = threads;
+    }
+
     /// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
     pub fn start(self, saved: SavedItems) -> Result<Started, StartError> {
         if !self.ignored.is_empty() {
@@ -133,6 +140,7 @@ impl Line {
             node.store.flush(now, now);
         }
         let reports = bound.reports.insert(Reports::new(&node)).clone();
+        let address = bound.addresses.first().copied();
         let (stop, stopped) = oneshot::channel::<()>();
         let serve = move || {
             let stop = || async { drop(stopped.await) };
@@ -141,6 +149,7 @@ impl Line {
         let thread = std::thread::Builder::new().name("cache-node".to_owned());
         let thread = (thread.spawn(serve)).map_err(|error| StartError::system("start a thread", error))?;
         Ok(Started {
+            address,
             reports,
             stop,
             thread,
@@ -150,6 +159,7 @@ impl Line {
 
 /// A running server.
 pub struct Started {
+    address: Option<SocketAddr>,
     reports: Reports,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<(), StartError>>,
@@ -163,6 +173,15 @@ impl Started {
 
     pub fn reports(&self) -> Reports {
         self.reports.clone()
+    }
+
+    /// Connects the thread with the number `caller`, if `address` is this server's and it still serves. Only that thread
+    /// may use the link.
+    pub fn connect(&self, address: SocketAddr, caller: usize) -> Option<Link> {
+        if self.address != Some(address) {
+            return None;
+        }
+        Link::open(&self.reports.node, caller)
     }
 
     /// Whether the server has stopped by itself.

@@ -55,6 +55,7 @@ pub(crate) fn bind(
     let mut node = Node::new(config, secrets, clock)?;
     node.listeners = listeners;
     node.additions = additions;
+    node.add_callers(additions.callers);
     if additions.is_member {
         node.reuse.begin_with_all_keys();
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, tim
 use tracing::{error, info, warn};
 
 use super::worker::{INBOX_CLIENTS, Worker};
-use super::{Bound, Phase, StartError};
+use super::{Bound, Phase, StartError, link};
 use crate::admin::{self, Reports};
 use crate::clients::{CloseReason, State};
 use crate::clock::Stopwatch;
@@ -73,6 +73,7 @@ where
         }
         node.draining.store(true, Ordering::Relaxed);
         drain(&node, workers, hurry()).await;
+        link::close_all(&node).await;
         if let Some(recorder) = recorder {
             recorder.save(&node);
         }

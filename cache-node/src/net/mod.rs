@@ -4,6 +4,7 @@
 mod bind;
 mod connection;
 mod control;
+mod link;
 mod rounds;
 mod socket;
 mod worker;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 pub(crate) use bind::{bind, probe, raise_file_limit};
 pub(crate) use control::serve;
+pub use link::Link;
 
 use crate::config::{Transport, UnixSocket};
 use crate::node::{Node, NodeError};

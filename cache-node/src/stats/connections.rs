@@ -65,6 +65,9 @@ fn connection(client: &Client, asking: i32, now: Seconds, out: &mut BytesMut) {
                 .line("addr", "unix:<AF 1>")
                 .line("listen_addr", format_args!("unix:{}", path.display()));
         }
+        Peer::Local => {
+            lines.line("addr", "local").line("listen_addr", "local");
+        }
     }
     if client.number() == asking {
         lines.line("state", "conn_parse_cmd");

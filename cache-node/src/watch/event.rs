@@ -123,7 +123,7 @@ fn peer_of(line: &mut Vec<u8>, peer: &Peer) {
         Peer::Tcp { remote, .. } => {
             write!(line, " rip={} rport={} transport=tcp", remote.ip(), remote.port())
         }
-        Peer::Unix { .. } => write!(line, " rip=unix rport=0 transport=local"),
+        Peer::Unix { .. } | Peer::Local => write!(line, " rip=unix rport=0 transport=local"),
     };
 }
 

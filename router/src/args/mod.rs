@@ -25,6 +25,7 @@ use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 use invalidation::SyncPolicy;
 pub(crate) use member::Host;
+pub use member::OwnServer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::neighbours::Surveyor;
 use super::saved::Saved;
-use crate::args::{Coordinator, Options};
+use crate::args::{Coordinator, Options, OwnServer};
 
 /// The only pool of a member.
 pub(super) const POOL: &str = "main";
@@ -48,14 +48,6 @@ pub enum SavedItems {
 
 /// Starts the member's server.
 pub type OpenServer = Box<dyn FnOnce(SavedItems) -> Result<(), String> + Send>;
-
-/// What a member's admin port shows of its server. The answers are `None` while that does not run.
-pub trait OwnServer: Send + Sync {
-    /// The text of its `/metrics`.
-    fn metrics(&self) -> Option<String>;
-    /// The JSON of its `/contents`.
-    fn contents(&self) -> Option<String>;
-}
 
 /// Why a member stops without being asked to.
 #[derive(Debug, Clone, PartialEq, Eq)]

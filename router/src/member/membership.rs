@@ -12,9 +12,10 @@ use coordination::records::internal::FeatureLevel;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::identity::{Identity, OwnServer, POOL, addresses_of};
+use super::identity::{Identity, POOL, addresses_of};
 use super::neighbours::Surveyor;
 use super::pauses::Pauses;
+use crate::args::OwnServer;
 use crate::control::Control;
 use crate::shared::Shared;
 

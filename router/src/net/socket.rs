@@ -1,4 +1,4 @@
-//! A TCP, Unix or TLS stream that is read and written by polling. It knows nothing about the protocol.
+//! A TCP, Unix, TLS or in-process stream that is read and written by polling. It knows nothing about the protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,16 +8,27 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 use rustix::net::{RecvFlags, SendFlags};
+use servers::stream::Stream;
 use servers::tls::Session;
-use tokio::io::{AsyncReadExt, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// A connected TCP, Unix or TLS socket.
+/// A member's [connection to its own server](crate::args::OwnServer::connect).
+pub(crate) struct Link(pub Box<dyn Stream>);
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Link")
+    }
+}
+
+/// A connected socket.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
     Tls(Box<Session>),
+    Local(Link),
     #[cfg(test)]
     Simulated(host::simulation::Stream),
 }
@@ -77,7 +88,7 @@ impl Socket {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(session) => session.tcp(),
-            Self::Unix(_) => None,
+            Self::Unix(_) | Self::Local(_) => None,
             #[cfg(test)]
             Self::Simulated(_) => None,
         }
@@ -98,10 +109,17 @@ impl Socket {
             Self::Tcp(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
             Self::Unix(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
             Self::Tls(session) => return Self::read_polled(buffer, |into| session.poll_read(cx, into)),
+            Self::Local(Link(link)) => {
+                let room = buffer.len();
+                return match Self::read_polled(buffer, |into| Pin::new(link).poll_read(cx, into))? {
+                    Read::Full(length) if length < room => Ok(Read::Drained(length)),
+                    read => Ok(read),
+                };
+            }
             #[cfg(test)]
             Self::Simulated(stream) => {
                 let stream = Pin::new(stream);
-                return Self::read_polled(buffer, |into| tokio::io::AsyncRead::poll_read(stream, cx, into));
+                return Self::read_polled(buffer, |into| stream.poll_read(cx, into));
             }
         };
         match (received.0, tried) {
@@ -137,6 +155,7 @@ impl Socket {
             Self::Tcp(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
             Self::Unix(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
             Self::Tls(session) => session.poll_read_buf(cx, buffer),
+            Self::Local(Link(link)) => std::pin::pin!(link.read_buf(buffer)).poll(cx),
             #[cfg(test)]
             Self::Simulated(stream) => std::pin::pin!(stream.read_buf(buffer)).poll(cx),
         };
@@ -180,6 +199,7 @@ impl Socket {
             Self::Unix(stream) => stream.poll_read_ready(cx),
             // The TLS session may have buffered more data, so the caller must read again.
             Self::Tls(_) => return Ok(now),
+            Self::Local(_) => return Ok(then),
             #[cfg(test)]
             Self::Simulated(_) => return Ok(now),
         };
@@ -194,7 +214,8 @@ impl Socket {
         let cx = &mut Context::from_waker(waker);
         #[cfg(test)]
         if let Self::Simulated(stream) = self {
-            return tokio::io::AsyncRead::poll_read(Pin::new(stream), cx, &mut ReadBuf::new(&mut []))
+            return Pin::new(stream)
+                .poll_read(cx, &mut ReadBuf::new(&mut []))
                 .is_ready();
         }
         let (ready, socket) = match (&*self, self.tcp()) {
@@ -266,6 +287,7 @@ impl Socket {
             Self::Tcp(stream) => send(&*stream, bytes),
             Self::Unix(stream) => send(&*stream, bytes),
             Self::Tls(session) => return session.poll_write(cx, bytes),
+            Self::Local(Link(link)) => return Pin::new(link).poll_write(cx, bytes),
             #[cfg(test)]
             Self::Simulated(stream) => return Pin::new(stream).poll_write(cx, bytes),
         };
@@ -274,6 +296,7 @@ impl Socket {
                 Self::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
                 Self::Unix(stream) => Pin::new(stream).poll_write(cx, bytes),
                 Self::Tls(session) => session.poll_write(cx, bytes),
+                Self::Local(Link(link)) => Pin::new(link).poll_write(cx, bytes),
                 #[cfg(test)]
                 Self::Simulated(stream) => Pin::new(stream).poll_write(cx, bytes),
             },

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -33,13 +34,15 @@ const CRAWLER_PAUSE: Duration = Duration::from_millis(350);
 #[derive(Clone, Default)]
 pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>, Rc<Cell<Option<ErrorReply>>>);
 
-struct Running {
+pub(super) struct Running {
     server: CacheServer,
     kind: ServerKind,
     capacity: Rc<Capacity>,
     pid: usize,
     /// Wakes all connections after a `hearth` command, so that each notices if the command has fenced it off.
     fenced: Notify,
+    /// The same for the links of a member.
+    fenced_links: RefCell<Vec<Waker>>,
     /// The items, by key and cas unique, that `lru_crawler metadump` has already come across.
     listed: RefCell<BTreeSet<String>>,
     /// Whether memcached's only crawler is sending a key list.
@@ -91,15 +94,19 @@ impl CacheServer {
         start: impl FnOnce() -> Process + 'static,
     ) -> Self {
         let server = Self::default();
-        machine.start(server.clone().run(PORT, (kind, capacity), start));
+        machine.start(server.clone().run(PORT, (kind, capacity), start, |_| {}));
         server
     }
 
     /// Runs the server of a member, in the process of its router.
-    pub(super) fn beside_router(self, port: u16, saved: Option<Saved>) -> impl Future<Output = ()> {
-        self.run(port, (ServerKind::SavingNode, Rc::default()), move || {
-            Process::start(random::u64(), now(), saved.as_ref())
-        })
+    pub(super) fn beside_router(
+        self,
+        port: u16,
+        saved: Option<Saved>,
+        started: impl FnOnce(&Rc<Running>),
+    ) -> impl Future<Output = ()> {
+        let start = move || Process::start(random::u64(), now(), saved.as_ref());
+        self.run(port, (ServerKind::SavingNode, Rc::default()), start, started)
     }
 
     fn run(
@@ -107,6 +114,7 @@ impl CacheServer {
         port: u16,
         (kind, capacity): (ServerKind, Rc<Capacity>),
         start: impl FnOnce() -> Process,
+        started: impl FnOnce(&Rc<Running>),
     ) -> impl Future<Output = ()> {
         let (own, is_restart) = (self, elapsed() > FIRST_STARTS_WITHIN);
         async move {
@@ -123,10 +131,12 @@ impl CacheServer {
                     pid => pid,
                 },
                 fenced: Notify::new(),
+                fenced_links: RefCell::default(),
                 listed: RefCell::default(),
                 is_crawling: Cell::new(false),
                 takes_selections: kind != ServerKind::Memcached && random::below(4) > 0,
             });
+            started(&running);
             let listener = Listener::bind(port);
             loop {
                 spawn_local(Rc::clone(&running).serve(listener.accept().await));
@@ -246,13 +256,28 @@ impl Running {
         sent
     }
 
-    fn execute(&self, connection: &mut Connection, input: &mut BytesMut, out: &mut BytesMut) -> Served {
+    pub(super) fn wake_at_next_fence(&self, link: &Waker) {
+        let mut links = self.fenced_links.borrow_mut();
+        if !links.iter().any(|known| known.will_wake(link)) {
+            links.push(link.clone());
+        }
+    }
+
+    pub(super) fn execute(
+        &self,
+        connection: &mut Connection,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+    ) -> Served {
         if input.starts_with(b"hearth ") {
             match self.kind {
                 // memcached has no `hearth` commands. Change the first letter, so that the node replies as to
                 // an unknown command.
                 ServerKind::Memcached => input[0] = b'H',
-                _ if input.contains(&b'\n') => self.fenced.notify_waiters(),
+                _ if input.contains(&b'\n') => {
+                    self.fenced.notify_waiters();
+                    self.fenced_links.take().into_iter().for_each(Waker::wake);
+                }
                 ServerKind::Node | ServerKind::SavingNode => {}
             }
         }

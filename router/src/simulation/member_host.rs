@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::cache_server::CacheServer;
 use super::coordinator::{self, Calls};
+use super::link::Neighbour;
 use crate::args::{CommandLine, Host, OwnZone};
 use crate::member::{Identity, Neighbours, SavedItems, Surveyor, Wishes};
 use crate::role::{Role, Seal};
@@ -36,6 +37,8 @@ pub(super) struct MemberStart {
     pub server: CacheServer,
     /// The items in shared memory.
     pub items: Option<Saved>,
+    /// Whether the member runs with `--dial-own-server`.
+    pub dials: bool,
 }
 
 impl MemberStart {
@@ -84,7 +87,13 @@ impl MemberStart {
         (line.options.config, line.options.zone) = (None, Some(OwnZone::Named(self.name)));
         identity.configure(&mut line.options).await;
         line.has_default_partition = true;
+        let neighbour = Neighbour::new((ip, SERVER_PORT).into());
         line.host = Some(Host {
+            own_server: if self.dials {
+                None
+            } else {
+                Some(Arc::new(neighbour))
+            },
             presence: identity.presence.clone(),
             clients: Vec::new(),
             local_admin: None,
@@ -93,9 +102,12 @@ impl MemberStart {
         let (open, opened) = oneshot::channel();
         host::spawn(async move {
             if let Ok(saved) = opened.await {
-                self.server
-                    .beside_router(SERVER_PORT, self.items.filter(|_| saved == SavedItems::Serve))
-                    .await;
+                let items = match saved {
+                    SavedItems::Serve => self.items,
+                    SavedItems::Flush => None,
+                };
+                let started = |server: &_| neighbour.note_start(server);
+                self.server.beside_router(SERVER_PORT, items, started).await;
             }
         });
         identity.open(Some(Box::new(|saved| {

@@ -42,6 +42,8 @@ pub(super) struct Host {
 pub(super) struct Site {
     pub world: Rc<World>,
     join: Join,
+    /// Whether the members reach their own servers by sockets.
+    dials: bool,
     dns: Dns,
     /// The machines that are switched on, by the number of their address.
     pub running: RefCell<BTreeMap<usize, (Host, CacheServer)>>,
@@ -74,6 +76,7 @@ impl Site {
         Rc::new(Self {
             world: World::new(cluster, dice),
             join,
+            dials: Dice(dice.0 ^ 0xD1A1).below(4) == 0,
             dns: Dns::default(),
             running: RefCell::default(),
             used: RefCell::default(),
@@ -170,6 +173,7 @@ impl Site {
             dns: Dns::clone(&self.dns),
             server: server.clone(),
             items: host.items.clone(),
+            dials: self.dials,
         };
         self.world.routers[address].frozen_until.set(elapsed());
         self.world.start_router(address, Some(start));

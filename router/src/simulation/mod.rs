@@ -40,6 +40,7 @@ mod operator;
 
 mod commands;
 mod editors;
+mod link;
 mod load;
 mod prefix;
 

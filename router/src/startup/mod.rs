@@ -13,7 +13,7 @@ mod own_address;
 pub(crate) mod running;
 pub(crate) mod sockets;
 pub(crate) mod takeover;
-mod workers;
+pub(crate) mod workers;
 
 use std::sync::mpsc;
 use std::thread::JoinHandle;

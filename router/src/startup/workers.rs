@@ -79,7 +79,7 @@ fn worker_thread(
 }
 
 /// The number of worker threads: one per core, unless the command line sets it.
-pub(super) fn count(options: &Options) -> usize {
+pub(crate) fn count(options: &Options) -> usize {
     match options.threads {
         0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         threads => threads,

@@ -35,7 +35,7 @@ use super::backlog::Backlog;
 use super::greet::greet;
 use super::late_adds::LateAdds;
 use super::late_replies::LateReplies;
-use super::open::{open, unacknowledged_max};
+use super::open::{Caller, open, unacknowledged_max};
 use super::second_tries::SecondTries;
 use super::window::Window;
 use super::{PendingRequest, closing};
@@ -179,6 +179,8 @@ pub(crate) struct ServerConnection {
     /// How many connections all workers have to the server.
     pub(super) peers: usize,
     pub(super) tls: Tls,
+    /// Set if the router has a server in its process, which may be this one.
+    pub caller: Option<Caller>,
     pub ready: Arc<SocketWaker>,
     pub(super) waker: Waker,
     /// Set when the server is found unresponsive, until the worker has notified its other connections to that
@@ -271,6 +273,7 @@ impl ServerConnection {
             waiting_max_bytes: limits.waiting_max_bytes,
             peers: limits.threads * lanes,
             tls: limits.tls.clone(),
+            caller: None,
             waker: Waker::from(Arc::clone(&ready)),
             ready,
             found_dead: false,
@@ -415,6 +418,12 @@ impl ServerConnection {
         self.sent < self.out.len() && matches!(self.link, ConnectionState::Open(_))
     }
 
+    /// Whether the server executes this connection's requests when the worker reads it.
+    #[inline]
+    pub(crate) const fn is_local(&self) -> bool {
+        matches!(self.link, ConnectionState::Open(Socket::Local(_)))
+    }
+
     pub(crate) fn unsent_bytes(&self) -> usize {
         self.out.len() - self.sent
     }
@@ -435,7 +444,7 @@ impl ServerConnection {
             None => self.destination.connect_timeout,
         };
         let by = now.after(timeout);
-        let opening = open(destination, tls, Arc::clone(&self.ledger));
+        let opening = open(destination, tls, Arc::clone(&self.ledger), self.caller.clone());
         self.link = ConnectionState::Connecting(Box::pin(opening), by);
         // Queue a poll in this loop iteration, because the connect starts only when it is first polled.
         self.ready.queue();

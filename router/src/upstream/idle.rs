@@ -29,6 +29,7 @@ impl ServerConnection {
         let last = self.progress_at.max(self.connected_at);
         let is_open = matches!(self.link, ConnectionState::Open(_));
         is_open
+            && !self.is_local()
             && self
                 .flight
                 .oldest()
@@ -69,7 +70,12 @@ impl ServerConnection {
             return;
         }
         let (server, ledger) = (Arc::clone(&self.destination), Arc::clone(&self.ledger));
-        let opening = open(Arc::clone(&server), self.tls.clone(), Arc::clone(&ledger));
+        let opening = open(
+            Arc::clone(&server),
+            self.tls.clone(),
+            Arc::clone(&ledger),
+            self.caller.clone(),
+        );
         self.rival = Some(Box::pin(
             async move { greet(opening.await?, ledger, server).await },
         ));

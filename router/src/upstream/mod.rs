@@ -10,7 +10,7 @@ mod key_counts;
 mod late;
 mod late_adds;
 mod late_replies;
-mod open;
+pub(crate) mod open;
 pub(crate) mod queue;
 mod receive;
 mod second_tries;

@@ -10,7 +10,8 @@ use servers::server::{Address, Server};
 use servers::tls::Tls;
 use tokio::net::UnixStream;
 
-use crate::net::socket::Socket;
+use crate::args::OwnServer;
+use crate::net::socket::{Link, Socket};
 use crate::timeouts::RESEND_AFTER_TIMEOUT;
 
 /// How long the machine of `server` may leave a request unacknowledged.
@@ -18,9 +19,28 @@ pub(super) fn unacknowledged_max(server: &Server) -> Duration {
     server.server_timeout + RESEND_AFTER_TIMEOUT
 }
 
+/// How one worker of a member reaches the server in its process.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub server: Arc<dyn OwnServer>,
+    pub worker: usize,
+}
+
 /// Connects to `destination` and completes the TLS handshake and the login, if any. Connections to a proxy are spread
 /// over the addresses of its name.
-pub(super) async fn open(destination: Arc<Server>, tls: Tls, ledger: Arc<Ledger>) -> io::Result<Socket> {
+pub(super) async fn open(
+    destination: Arc<Server>,
+    tls: Tls,
+    ledger: Arc<Ledger>,
+    caller: Option<Caller>,
+) -> io::Result<Socket> {
+    if let Some(Caller { server, worker }) = caller
+        && let [address] = destination.at[..]
+        && let Some(mut link) = server.connect(address, worker)
+    {
+        tls.log_in(&mut link, &destination.name).await?;
+        return Ok(Socket::Local(Link(link)));
+    }
     #[cfg_attr(not(any(test, target_os = "linux")), expect(unused_variables))]
     let unacknowledged_max = unacknowledged_max(&destination);
     Ok(match &destination.address {

@@ -30,6 +30,7 @@ use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::timeouts::TASK_TIMEOUTS;
 use crate::upstream::connection::AdminState;
+use crate::upstream::open::Caller;
 use crate::upstream::{ServerConnection, usual_delay};
 use crate::wire::arena::Arena;
 use crate::wire::ids::{ClientId, ServerId, ServerTag, TaskId};
@@ -305,6 +306,10 @@ impl Core {
                     );
                     let is_drained = shared.drained.lock().contains(&destination.name);
                     upstream.drain(is_drained && !host::without(host::Rule::DrainLasts));
+                    upstream.caller = (settings.own_server.clone()).map(|server| Caller {
+                        server,
+                        worker: *number,
+                    });
                     upstream.ended = Rc::clone(&worker.connections_ended);
                     upstream
                 })
@@ -413,7 +418,10 @@ impl Core {
         let Some(upstream) = self.servers.get_mut(id) else {
             return;
         };
-        if let Some(round_trip_us) = upstream.round_trip_us.take() {
+        // A call takes no time, and would shorten the delay for the other servers.
+        if let Some(round_trip_us) = upstream.round_trip_us.take()
+            && !upstream.is_local()
+        {
             self.batch_delay.answered(round_trip_us);
         }
         upstream.greet_again(self.now);
@@ -437,9 +445,9 @@ impl Core {
         }
     }
     /// Ends an event loop iteration: polls tasks, then writes to servers, then writes to clients.
-    pub(super) fn end_iteration(&mut self) {
-        // A failed write to a server can wake tasks that send more requests. Repeat a few times, and leave
-        // the rest to the next loop iteration.
+    pub(super) fn end_iteration(&mut self, scratch: &mut [u8]) {
+        // A reply of the member's own server, or a failed write, can wake tasks that send more requests. Repeat a few
+        // times, and leave the rest to the next loop iteration.
         for _ in 0..4 {
             if !self.calls.is_idle() {
                 walk::run_tasks(self);
@@ -448,7 +456,7 @@ impl Core {
             if self.dirty_servers.is_empty() {
                 break;
             }
-            self.flush_servers();
+            self.flush_servers(scratch);
         }
         self.sessions
             .counters
@@ -468,18 +476,26 @@ impl Core {
         !self.calls.is_idle() || !self.dirty_servers.is_empty() || !self.sessions.dirty.is_empty()
     }
 
-    fn flush_servers(&mut self) {
+    fn flush_servers(&mut self, scratch: &mut [u8]) {
         let mut dirty = std::mem::take(&mut self.dirty_servers);
-        for id in dirty.drain(..) {
+        for &id in &dirty {
             if let Some(upstream) = self.servers.get_mut(id) {
                 upstream.dirty = false;
                 upstream.flush(self.now);
-                self.nearest = nearer(self.nearest, upstream.deadline());
+                if !upstream.is_local() {
+                    self.nearest = nearer(self.nearest, upstream.deadline());
+                }
                 if upstream.take_lacks_introduction() {
                     self.introduce(id);
                 }
             }
             self.report_failures(id);
+        }
+        // The other servers work meanwhile. The deadline of a call counts only if it is still unanswered afterwards.
+        for id in dirty.drain(..) {
+            if self.servers.get(id).is_some_and(ServerConnection::is_local) {
+                self.serve(Token::Server(id.index()), scratch);
+            }
         }
         if self.dirty_servers.is_empty() {
             self.dirty_servers = dirty;

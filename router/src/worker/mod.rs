@@ -323,7 +323,7 @@ impl Worker {
             self.close_gently(holders);
         }
         self.on_time();
-        self.core.end_iteration();
+        self.core.end_iteration(&mut self.scratch);
         self.core.finish_reload();
         let mut spins = self.spins(sockets);
         if self.core.is_catching_up() {

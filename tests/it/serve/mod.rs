@@ -5,6 +5,7 @@ mod console;
 mod defaults;
 mod forecasts;
 mod healing;
+mod local_calls;
 mod membership;
 mod mistakes;
 mod networks;
