@@ -1,15 +1,20 @@
 """Clusters as "Go to production" sets them up, and an application for them. All processes use all cores."""
 
+import os
 import random
 import socket
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
+from pathlib import Path
 
 import kit
 
 ANY_CORE = -1
+MACHINES, MEMORY_MIB = 3, 64
 KEYS = 20_000
 VALUE = b"v" * 500
 
@@ -36,6 +41,33 @@ def routers(stack: ExitStack, count: int, servers: Sequence[kit.Backend], *flags
         if number == 0:
             coordinator = f"http://{admin}"
     return started
+
+
+def await_well(admin: str) -> None:
+    deadline = time.monotonic() + 120
+    while subprocess.run([kit.ours("hearth"), "status", "--router", admin], capture_output=True, check=False).returncode:
+        if time.monotonic() > deadline:
+            sys.exit("`hearth status` finds a problem")
+        time.sleep(0.5)
+
+
+def members(stack: ExitStack, tool: Sequence[str] = (), flags: Sequence[str] = ()) -> tuple[list[kit.Server], list[int]]:
+    """The members, and the ports of their servers. Their items are in /dev/shm, as by default. The last runs in `tool`."""
+    folder = stack.enter_context(tempfile.TemporaryDirectory())
+    items = stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm"))
+    Path(folder, "token").write_text(os.urandom(32).hex())
+    token = ["--admin-token", f"{folder}/token"]
+    admins, ports = [f"127.0.0.1:{kit.free_port()}" for _ in range(MACHINES)], [kit.free_port() for _ in range(MACHINES)]
+    started = []
+    for number, (admin, port) in enumerate(zip(admins, ports, strict=True)):
+        own = ["--name", f"web{number}", "--advertise", admin, "--state", f"{folder}/{number}", "--persist", f"{items}/{number}"]
+        line = [kit.ours("hearth"), "serve", "--join", ",".join(admins), *token, "-m", str(MEMORY_MIB)]
+        front = kit.free_port()
+        argv = [*line, *own, *flags, f"--server-args=-p {port}", "-l", "127.0.0.1", "-p", str(front)]
+        started.append(kept(stack, kit.Server(argv[0], argv, front, ANY_CORE, tool if number == MACHINES - 1 else ())))
+    subprocess.run([kit.ours("hearth"), "init", "--router", admins[0], *token], check=True, stdout=subprocess.DEVNULL)
+    await_well(admins[0])
+    return started, ports
 
 
 def name(number: int) -> bytes:
