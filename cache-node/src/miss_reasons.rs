@@ -33,6 +33,16 @@ pub(crate) struct MissReasons {
     deletes_by_prefix: AtomicU64,
     /// The hour in which the sample last had the chance to grow.
     grown_hour: AtomicU32,
+    is_restored: bool,
+}
+
+/// The notes of a node that stops.
+#[derive(Debug)]
+pub(crate) struct Notes {
+    /// The time on the clock of the notes.
+    pub(crate) now: Tick,
+    pub(crate) level: u32,
+    pub(crate) keys: Vec<(KeyHash, Note)>,
 }
 
 impl MissReasons {
@@ -46,7 +56,50 @@ impl MissReasons {
             matched: RwLock::default(),
             deletes_by_prefix: AtomicU64::new(0),
             grown_hour: AtomicU32::new(0),
+            is_restored: false,
         }
+    }
+
+    /// Goes on with the notes of the node's last run, if there are any. They come with their age in seconds.
+    pub(crate) fn with_notes(mut self, saved: Option<(Notes, u32)>) -> Self {
+        let Some((notes, age_seconds)) = saved else {
+            return self;
+        };
+        self.sample.shrink_to(notes.level);
+        for (hash, note) in notes.keys {
+            let note = note.shifted(notes.now.plus(age_seconds), Tick::START);
+            self.sample.update(hash, note);
+        }
+        self.is_restored = true;
+        self
+    }
+
+    /// Whether the sample also knows the keys from before the node's start.
+    pub(crate) const fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    /// The notes for the next run, which will not know of this run's flushes and deletes by prefix.
+    pub(crate) fn notes(&self, now: Seconds) -> Notes {
+        let now = self.tick(now);
+        let level = self.sample.level();
+        let flushes = [&self.flushed, &self.flush_due].map(|tick| Tick(tick.load(Relaxed)));
+        let flushed = flushes.into_iter().filter(|at| *at <= now).max();
+        let matched = self.matched.read().back().map(|(at, _)| *at);
+        let keys = self.sample.changes(Tick(0), level, 0).map(|(_, hash, note)| {
+            let came_later = |at: Option<Tick>| at.is_some_and(|at| note.at < at && note.has_item(at));
+            let state = if came_later(flushed) {
+                State::Deleted
+            } else if came_later(matched) {
+                // A hash does not show whether its key has the prefix.
+                State::Unknown
+            } else {
+                note.state
+            };
+            (hash, Note { state, ..note })
+        });
+        let keys = keys.collect();
+        Notes { now, level, keys }
     }
 
     #[inline(always)]
@@ -290,6 +343,24 @@ mod tests {
         assert_eq!(miss(&node, b"before", 7), Finding::Flushed);
         assert_eq!(miss(&node, b"after", 19), Finding::Vanished);
         assert_eq!(miss(&node, b"after", 20), Finding::Flushed);
+    }
+
+    #[test]
+    fn the_next_run_explains_misses_with_the_notes_of_this_one() {
+        let node = MissReasons::new(Seconds(100));
+        node.stored(b"flushed", Seconds(100), None);
+        node.flushed(Seconds(101), Seconds(101));
+        node.stored(b"short", Seconds(102), Some(Seconds(500)));
+        node.stored(b"long", Seconds(102), Some(Seconds(900)));
+        let next = MissReasons::new(Seconds(7)).with_notes(Some((node.notes(Seconds(400)), 200)));
+        let findings = ["flushed", "short", "long", "new"].map(|key| miss(&next, key.as_bytes(), 8));
+        let expected = [
+            Finding::Deleted,
+            Finding::Expired,
+            Finding::Vanished,
+            Finding::Nothing,
+        ];
+        assert_eq!(findings, expected);
     }
 
     #[test]

@@ -234,7 +234,8 @@ impl Node {
         let workers = (0..config.threads).map(|_| WorkerState::default()).collect();
         let connection_memory = ConnectionMemory::new(config.connection_memory_bytes);
         let node = Self {
-            miss_reasons: MissReasons::new(store.seconds(now)),
+            miss_reasons: MissReasons::new(store.seconds(now))
+                .with_notes(persist.as_ref().and_then(|persist| persist.take_notes(now))),
             first_hits: FirstHits::default(),
             store,
             flash,
@@ -302,9 +303,15 @@ impl Node {
             self.forgetting.finish(&self.store, self.flash.as_deref());
         }
         let items = (&self.store, self.flash.as_deref(), self.directory.as_ref());
+        let saved_at = UnixSeconds(moment.wall);
         let times = (self.clock.now(), moment);
         let run = self.routers.own_run(rand::random);
-        directories::save(&self.config, items, (self.identity, run), times)
+        directories::save::<NodeError>(&self.config, items, (self.identity, run), times)?;
+        if let Some(directory) = &self.directory {
+            let notes = self.miss_reasons.notes(self.store.seconds(self.now()));
+            directory.save_notes(&notes, saved_at);
+        }
+        Ok(())
     }
 
     /// Whether `hearth list` and `hearth forget` are allowed. A selection can have all keys, so they would get around

@@ -199,7 +199,7 @@ impl Recorded {
     pub(crate) fn explain_misses(&mut self, node: &Node) {
         let (total, evicted) = (node.totals().get_misses, node.store.counters().evicted);
         let (mut weights, mut causes) = (BTreeMap::new(), Causes::new());
-        let is_young = node.uptime() < YOUNG_SECONDS;
+        let is_young = node.uptime() < YOUNG_SECONDS && !node.miss_reasons.is_restored();
         for (finding, before) in Finding::ALL.into_iter().zip(&mut self.findings) {
             let workers = node.workers.iter();
             let count = workers

@@ -280,15 +280,17 @@ fn stores_without_effect_count_as_none_and_are_named() {
     }
 }
 
-#[test]
-#[ignore = "slow"]
-fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas() {
+/// Stores 100 users, stops the router and restarts its servers empty. Returns those, and the router's state directory.
+fn rebooted(has_readers: bool) -> ([Process; 2], tempfile::TempDir) {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let directory = tempfile::tempdir().expect("a folder");
     let state = ["--state", directory.path().to_str().expect("a plain path")];
     let (mut first, users) = (router(&servers, &state), keys("user:", 100));
     store(&first, &users);
     eventually(TIMEOUT, "both servers are in two steps of the charts", || {
+        if has_readers {
+            assert_eq!(read(&first, &users), 0);
+        }
         let series = page(&first, "/history")["series"].take();
         let steps = |one: &Value| {
             one["memory_bytes"]
@@ -303,7 +305,12 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas()
             .into_iter()
             .flatten()
             .filter(|one| one["kind"] == "server" && steps(one) > 1);
-        (known.count() == 2)
+        let has_gets = |one: &Value| {
+            let rates = one["hit_rate"].as_array();
+            one["kind"] == "all" && rates.is_some_and(|rates| rates.iter().any(Value::is_number))
+        };
+        let has_baseline = series.as_array().is_some_and(|all| all.iter().any(has_gets));
+        (known.count() == 2 && has_baseline == has_readers)
             .then_some(())
             .ok_or("too few steps".to_owned())
     });
@@ -313,6 +320,25 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas()
         server.kill();
         *server = Process::restart_node(server.addr());
     }
+    (servers, directory)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_reboot_gets_no_cost_if_no_hit_rate_from_before_it_is_known() {
+    let (servers, directory) = rebooted(false);
+    let second = router(&servers, &["--state", directory.path().to_str().expect("a plain path")]);
+    assert_eq!(Misses::at(&second).read(&keys("new:", 100), "compulsory"), 100);
+    let events = page(&second, "/cluster/misses")["events"].to_string();
+    assert!(events.contains("restarted empty") && !events.contains("hits_lost"), "{events}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas() {
+    let (servers, directory) = rebooted(true);
+    let state = ["--state", directory.path().to_str().expect("a plain path")];
+    let users = keys("user:", 100);
     let mut second = router(&servers, &state);
     assert_eq!(Misses::at(&second).read(&users, "unknown"), 100);
     expect_price(&second, "restarted empty", 100);

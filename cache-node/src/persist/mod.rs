@@ -18,6 +18,7 @@
 mod dir;
 mod formats;
 mod kept;
+mod key_sample;
 mod shard_files;
 mod superblock;
 #[cfg(test)]

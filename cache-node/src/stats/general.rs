@@ -81,6 +81,9 @@ fn write(node: &Node, mut lines: Lines<'_>) {
         .line("hearth_ghost_hits", store.ghost_hits)
         .line("hearth_protocol_errors", ever.protocol_errors)
         .line("hearth_protocol_closes", ever.protocol_closes);
+    if node.miss_reasons.is_restored() {
+        lines.line("hearth_sample_restored", 1);
+    }
     if node.additions.is_member {
         lines.line("hearth_member", 1);
     }

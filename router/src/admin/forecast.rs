@@ -132,20 +132,32 @@ impl Keys {
     }
 }
 
-/// Turns an estimate of [`of_pool`] into that of the clients. `hit_rate` gives theirs for a multiple of the memory, and
-/// each prefix keeps its share of the misses.
+/// Turns an estimate of [`of_pool`] into that of the clients. `hit_rate` gives theirs for a multiple of the memory. Each
+/// prefix keeps its share of today's misses, and of the misses that other memory adds or saves.
 pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, hit_rate: impl Fn(f64) -> f64) {
     let number = |value: &Value| value.as_f64().unwrap_or(0.0);
-    for column in 0..memory["limits_bytes"].as_array().map_or(0, Vec::len) {
-        let rate = hit_rate(number(&memory["limits_bytes"][column]) / number(&memory["limit_bytes"]));
-        let misses = (1.0 - rate) * gets_per_second;
-        let share = misses / number(&memory["misses_per_second"][column]).max(f64::EPSILON);
-        (memory["hit_rates"][column], memory["misses_per_second"][column]) = (json!(rate), json!(misses));
-        for prefix in memory["prefixes"].as_array_mut().into_iter().flatten() {
-            let of_prefix = &mut prefix["misses_per_second"][column];
-            *of_prefix = json!(number(of_prefix) * share);
-        }
+    let numbers = |values: &Value| Vec::from_iter(values.as_array().into_iter().flatten().map(number));
+    let limits = numbers(&memory["limits_bytes"]);
+    let limit = number(&memory["limit_bytes"]);
+    let Some(now) = limits.iter().position(|other| *other == limit) else {
+        return;
+    };
+    let rates = Vec::from_iter(limits.iter().map(|other| hit_rate(other / limit)));
+    let of_clients = Vec::from_iter(rates.iter().map(|rate| (1.0 - rate) * gets_per_second));
+    let of_servers = numbers(&memory["misses_per_second"]);
+    let share = |part: f64, all: f64| if all == 0.0 { 0.0 } else { (part / all).clamp(0.0, 1.0) };
+    for prefix in memory["prefixes"].as_array_mut().into_iter().flatten() {
+        let own = numbers(&prefix["misses_per_second"]);
+        let today = share(own[now], of_servers[now]) * of_clients[now];
+        let then = (0..limits.len()).map(|column| {
+            let of_change = share(own[column] - own[now], of_servers[column] - of_servers[now]);
+            let change = of_change * (of_clients[column] - of_clients[now]);
+            (today + change).clamp(0.0, of_clients[column])
+        });
+        prefix["misses_per_second"] = json!(Vec::from_iter(then));
     }
+    memory["hit_rates"] = json!(rates);
+    memory["misses_per_second"] = json!(of_clients);
     memory["is_of_clients"] = json!(true);
 }
 
@@ -204,7 +216,7 @@ mod tests {
 
     use serde_json::json;
 
-    use super::{Answer, Keys, of_pool};
+    use super::{Answer, Keys, for_clients, of_pool};
 
     fn answer(lines: &[(&str, &str)]) -> Answer {
         let lines = lines
@@ -241,6 +253,17 @@ mod tests {
         let copied = of_pool(&servers, Keys::Copied);
         assert_eq!(copied["limits_bytes"], json!([GIB, 2 * GIB, 3 * GIB, 4 * GIB]));
         assert_eq!(copied["misses_per_second"], json!([50.0, 20.0, 15.0, 10.0]));
+    }
+
+    #[test]
+    fn more_memory_saves_nothing_for_a_prefix_whose_keys_are_never_read_twice() {
+        let mut memory = json!({
+            "limit_bytes": 4, "limits_bytes": [4, 8], "misses_per_second": [200, 120],
+            "prefixes": [{"misses_per_second": [100, 100]}, {"misses_per_second": [100, 20]}],
+        });
+        for_clients(&mut memory, 160.0, |factor| if factor > 1.0 { 0.75 } else { 0.5 });
+        let of_prefix = |place: usize| &memory["prefixes"][place]["misses_per_second"];
+        assert_eq!([of_prefix(0), of_prefix(1)], [&json!([40.0, 40.0]), &json!([40.0, 0.0])]);
     }
 
     #[test]

@@ -164,7 +164,9 @@ impl Case<'_> {
             Reason::Remapped => loss()
                 .filter(|loss| loss.could_be_warm)
                 .map(|_| Cause::ColdChange),
-            Reason::Unknown if self.note().is_none() && self.loss(|loss| loss.is_inherited).is_some() => {
+            Reason::Unknown
+                if self.note().is_none() && self.loss(|loss| loss.is_inherited && loss.is_certain).is_some() =>
+            {
                 Some(Cause::Reboot)
             }
             Reason::Unknown if !self.signs.has_sample && self.signs.is_shared(self.miss.get.at) => {
@@ -248,8 +250,11 @@ impl Case<'_> {
             [signs.expired, signs.deleted_by_others].map(|sign| sign >= since && !would_report);
         let (evicted, is_shared) = (signs.evicted >= since, signs.is_shared(now));
         let Some(note) = note else {
-            let is_removal =
-                |loss: &Loss| loss.is_inherited || loss.is_certain && loss.reason != Reason::Unavailable;
+            // A server that has kept its items, but not its notes, may have evicted the key or let it expire.
+            let is_removal = |loss: &Loss| match loss.is_certain {
+                true => loss.reason != Reason::Unavailable,
+                false => loss.is_inherited && (evicted || signs.expired >= since),
+            };
             let loss = self.loss(|loss| is_removal(loss) && loss.signs.has_unseen(now));
             let was_deleted = self
                 .miss

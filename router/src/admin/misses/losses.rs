@@ -78,27 +78,26 @@ impl Scene<'_> {
         mark
     }
 
-    /// Marks and logs a restart from before the router's start, unless its last run has done that.
-    fn mark_earlier_restart(
-        &mut self,
-        seconds_ago: u32,
-        tone: Tone,
-        line: EventLine,
-        about: About,
-    ) -> MarkId {
-        let (unix, kind) = (
-            self.now_unix.saturating_sub(seconds_ago.into()),
-            EventKind::Restart,
-        );
-        let known = self
-            .history
-            .find_mark(&line.text, unix.saturating_sub(SAME_RESTART_SECONDS));
-        let mark = known.unwrap_or_else(|| {
+    /// Marks and logs a restart from before the router's start, unless its last run has done that. Without a baseline
+    /// it gets no cost, because each miss of a cold cache would count.
+    fn mark_earlier_restart(&mut self, report: &Report<'_>, seconds_ago: u32) -> Option<MarkId> {
+        let (tone, line) = restart_line(report.server, report.change);
+        let kind = EventKind::Restart;
+        let unix = self.now_unix.saturating_sub(seconds_ago.into());
+        let since = unix.saturating_sub(SAME_RESTART_SECONDS);
+        let mut marks = self.history.marks().iter();
+        let mark = if marks.any(|mark| mark.text == line.text && mark.at >= since) {
+            self.history.find_mark(&line.text, since)?
+        } else {
             line.log(tone);
+            if !report.has_baseline {
+                self.history.mark(unix, tone, line.text);
+                return None;
+            }
             self.history.mark_with_cost(unix, tone, line.text, kind.name())
-        });
-        self.opened.push((mark, kind, about));
-        mark
+        };
+        self.opened.push((mark, kind, about_servers(&[&report.server.name])));
+        report.has_baseline.then_some(mark)
     }
 
     fn address(&self, name: &str) -> Option<&Address> {
@@ -132,6 +131,10 @@ pub(super) struct Report<'r> {
     pub is_new: bool,
     /// Whether the server has restarted before the router's start.
     pub is_inherited: bool,
+    /// Whether the share of misses from before the change is known.
+    pub has_baseline: bool,
+    /// Whether the server's sample of keys has outlasted its restart.
+    pub has_kept_notes: bool,
 }
 
 struct Outage {
@@ -414,19 +417,21 @@ impl Losses {
             };
             let at = at.max(report.before.1.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
-            let (tone, line) = restart_line(report.server, report.change);
             let mut signs = report.before.0;
-            let mut about = about_servers(&[name]);
-            about.is_emptied = report.change == Change::Flushed;
-            let mark = match report.is_inherited {
-                true => {
+            let mark = if report.is_inherited {
+                if !report.has_kept_notes {
                     signs.had_items = Some(scene.now);
-                    scene.mark_earlier_restart(ago, tone, line, about)
                 }
-                false => {
-                    line.log(tone);
-                    scene.mark(at, tone, line.text, (EventKind::Restart, about))
-                }
+                let Some(mark) = scene.mark_earlier_restart(report, ago) else {
+                    continue;
+                };
+                mark
+            } else {
+                let (tone, line) = restart_line(report.server, report.change);
+                let mut about = about_servers(&[name]);
+                about.is_emptied = report.change == Change::Flushed;
+                line.log(tone);
+                scene.mark(at, tone, line.text, (EventKind::Restart, about))
             };
             let keys = self.keys_of(scene, &[report]);
             let loss = self.add(mark, at, keys, Reason::NodeCold, signs);
@@ -468,8 +473,11 @@ impl Losses {
     fn keys_of(&mut self, scene: &Scene<'_>, reports: &[&Report<'_>]) -> Keys {
         let addresses = reports.iter().map(|report| report.server.address.clone());
         let mut lost = Vec::from_iter(addresses);
-        self.emptied
-            .extend(lost.iter().map(|address| (address.clone(), scene.now)));
+        for report in reports {
+            if report.change != Change::RestartedWithItems {
+                self.emptied.insert(report.server.address.clone(), scene.now);
+            }
+        }
         let has_copies = |address: &&Address| {
             let mut rings = scene.rings.values().filter(|ring| ring.has_copies());
             rings.any(|ring| ring.addresses().any(|other| other == *address))

@@ -281,7 +281,7 @@ impl<'e> Explainer<'e> {
     fn inherit_outages(&mut self, servers: &[Arc<Server>]) {
         for outage in std::mem::take(&mut self.past.outages) {
             self.mark(servers, |losses, scene| losses.inherit(scene, &outage));
-            self.prices.set_usual(outage.mark, self.past.usual_share);
+            self.prices.set_usual(outage.mark, self.past.usual_share.unwrap_or(0.0));
             let until = outage.ended_unix.unwrap_or_else(|| clock::unix().as_secs());
             let seconds = u32::try_from(until.saturating_sub(outage.began_unix)).unwrap_or(u32::MAX);
             self.earlier_seconds.insert(outage.mark, seconds);
@@ -375,6 +375,8 @@ impl<'e> Explainer<'e> {
             Some(losses::Report {
                 server,
                 is_inherited,
+                has_baseline: !is_inherited || self.past.usual_share.is_some(),
+                has_kept_notes: figures.is_sample_restored,
                 change: visit
                     .change
                     .or(is_inherited.then(|| witness::restarted(figures)))?,
@@ -391,7 +393,7 @@ impl<'e> Explainer<'e> {
                 losses.of_servers(scene, &reports, visits.len())
             });
             for loss in self.losses.all.iter().filter(|loss| loss.is_inherited) {
-                self.prices.set_usual(loss.mark, self.past.usual_share);
+                self.prices.set_usual(loss.mark, self.past.usual_share.unwrap_or(0.0));
             }
         }
     }
@@ -426,7 +428,9 @@ impl<'e> Explainer<'e> {
             losses: &self.losses.all,
         };
         let (reason, blame) = case.judge();
-        let is_young = |visit: &Visit| visit.figures.uptime_seconds() < LOST_SECONDS.into();
+        let is_young = |visit: &Visit| {
+            visit.figures.uptime_seconds() < LOST_SECONDS.into() && !visit.figures.is_sample_restored
+        };
         let young = (reason == Reason::Compulsory && answered().any(is_young)).then_some(Cause::YoungServer);
         (reason, case.cause(reason).or(young), blame)
     }
@@ -490,6 +494,8 @@ impl<'e> Explainer<'e> {
         for bill in self.prices.add(&round, now()) {
             self.book(bill.mark, bill.more_hits, bill.normal);
         }
+        // At the usual level of misses, a key without a note is far more often new than lost before the router's start.
+        (self.losses.all).retain(|loss| !loss.is_inherited || !self.prices.is_normal(loss.mark));
     }
 
     /// Adds to an event's cost in the history and in the metrics.

@@ -53,8 +53,8 @@ fn open_outages(history: &History, server: &str) -> Vec<OpenOutage> {
 pub(in crate::admin) struct Past {
     /// The first and the last time at which each server is known to have answered.
     answered: HashMap<String, (u64, u64)>,
-    /// The share of the gets that missed.
-    pub(super) usual_share: f64,
+    /// The share of the gets that missed, if there were any.
+    pub(super) usual_share: Option<f64>,
     pub(in crate::admin) outages: Vec<OpenOutage>,
 }
 
@@ -87,10 +87,7 @@ impl Past {
                     .take(USUAL_STEPS);
                 let mut shares = Vec::from_iter(steps.map(|(hits, misses)| misses / (hits + misses)));
                 shares.sort_by(f64::total_cmp);
-                past.usual_share = shares
-                    .get(shares.len().saturating_sub(1) / 2)
-                    .copied()
-                    .unwrap_or(0.0);
+                past.usual_share = shares.get(shares.len().saturating_sub(1) / 2).copied();
             } else if subject.kind == Kind::Server {
                 let answers = points
                     .iter()
@@ -139,7 +136,7 @@ mod tests {
                 ],
             );
         }
-        assert!((Past::of(&history, [], 0).usual_share - 0.1).abs() < 1e-3);
+        assert!((Past::of(&history, [], 0).usual_share.unwrap() - 0.1).abs() < 1e-3);
         for (server, started, now, expected) in [
             ("a", 9000, 10_030, false),
             ("a", 10_025, 10_030, true),

@@ -25,6 +25,8 @@ pub(in crate::admin) struct Figures {
     pub process: Process,
     /// The level of the sample of keys, if the server has one.
     pub sample_level: Option<u32>,
+    /// Whether that sample has outlasted the server's restart.
+    pub is_sample_restored: bool,
     pub gets: u64,
     pub misses: u64,
     pub stores: u64,
@@ -60,6 +62,7 @@ impl Figures {
         let number = || value.parse().unwrap_or(0_u64);
         match name {
             "hearth_sample_level" => self.sample_level = value.parse().ok(),
+            "hearth_sample_restored" => self.is_sample_restored = true,
             "cmd_get" => self.gets = number(),
             "get_misses" => self.misses = number(),
             "cmd_set" => self.stores = number(),

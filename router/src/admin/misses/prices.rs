@@ -122,6 +122,11 @@ impl Prices {
         self.accounts.entry(mark).or_default().usual_share = share;
     }
 
+    /// Whether the misses are back at their usual level after an event.
+    pub(super) fn is_normal(&self, mark: MarkId) -> bool {
+        self.accounts.get(&mark).is_some_and(Account::is_normal)
+    }
+
     /// Adds a round to all accounts, and returns their bills.
     pub(super) fn add(&mut self, round: &Round, now: Tick) -> Vec<Bill> {
         let mut blamed: BTreeMap<MarkId, (f64, f64)> = BTreeMap::new();
