@@ -327,10 +327,16 @@ fn rebooted(has_readers: bool) -> ([Process; 2], tempfile::TempDir) {
 #[ignore = "slow"]
 fn a_reboot_gets_no_cost_if_no_hit_rate_from_before_it_is_known() {
     let (servers, directory) = rebooted(false);
-    let second = router(&servers, &["--state", directory.path().to_str().expect("a plain path")]);
+    let second = router(
+        &servers,
+        &["--state", directory.path().to_str().expect("a plain path")],
+    );
     assert_eq!(Misses::at(&second).read(&keys("new:", 100), "compulsory"), 100);
     let events = page(&second, "/cluster/misses")["events"].to_string();
-    assert!(events.contains("restarted empty") && !events.contains("hits_lost"), "{events}");
+    assert!(
+        events.contains("restarted empty") && !events.contains("hits_lost"),
+        "{events}"
+    );
 }
 
 #[test]

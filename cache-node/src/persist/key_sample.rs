@@ -71,7 +71,10 @@ impl PersistDir {
     pub(crate) fn take_notes(&self, now: UnixSeconds) -> Option<(Notes, u32)> {
         let read = || -> io::Result<Vec<u8>> {
             let mut bytes = Vec::new();
-            self.dir.open_file(NAME)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+            self.dir
+                .open_file(NAME)?
+                .take(BYTES_MAX)
+                .read_to_end(&mut bytes)?;
             Ok(bytes)
         };
         let bytes = read();

@@ -15,6 +15,7 @@
      partial  one flag for each time. Flagged values are incomplete: they are drawn faintly, and not joined to the others
      from, to ends of the time axis. The default is the first and the last time
      low, high  fixed ends of the value axis
+     warmsUp  true: the value axis leaves out the rise with which a line begins, if that is far below the rest. It is drawn at the bottom
      stacked  true: the series are parts of a whole, and are drawn as areas on top of one another
      empty    the text in a chart without values. The default is "No figures yet"
      compact  true: axes, but no legend and no texts at the marks, for a chart in a card
@@ -131,6 +132,17 @@ const chart = (() => {
     const digits = [0, 1, 2, 3, 4].find((count) => Math.abs(Math.round(step * 10 ** count) - step * 10 ** count) < 1e-6) ?? 5;
     const labels = Array.from({ length: last - first + 1 }, (_, i) => [(first + i) * step * by, grouped((first + i) * step, digits) + name]);
     return { bottom: first * step * by, top: last * step * by, labels };
+  };
+
+  /* The values without the rise at the start of each stretch, as far as that is below Tukey's outer fence. `null` parts the stretches. */
+  const withoutWarmUp = (values) => {
+    const sorted = values.filter((value) => value !== null).sort((a, b) => a - b), quartile = (number) => sorted[Math.floor(number * sorted.length / 4)];
+    const fence = quartile(1) - 3 * (quartile(3) - quartile(1));
+    let isRising = true;
+    return values.filter((value) => {
+      isRising = value === null || (isRising && value < fence);
+      return !isRising;
+    });
   };
 
   const TIME_STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400, 172800, 604800, 1209600, 2592000];
@@ -257,14 +269,17 @@ const chart = (() => {
       const from = spec.from ?? times[0] ?? 0, to = Math.max(spec.to ?? times[times.length - 1] ?? 1, from + 1e-9);
       const inside = (at) => at >= from && at <= to;
       const drawn = spec.stacked ? stack(lines) : lines;
-      const numbers = drawn.flatMap(([line]) => line.values.filter((value, i) => value !== null && value !== undefined && inside(times[i])));
+      const numbers = drawn.flatMap(([line]) => {
+        const values = line.values.map((value, i) => (inside(times[i]) ? value ?? null : null));
+        return spec.warmsUp ? withoutWarmUp(values) : values.filter((value) => value !== null);
+      });
       const axis = valueAxis(spec, numbers, small ? 2 : Math.max(2, Math.min(5, Math.floor(height / 55))));
       const marks = (spec.marks || []).filter((mark) => inside(mark.at)).sort((a, b) => a.at - b.at);
       const left = small ? 0 : 10 + 6.3 * Math.max(...axis.labels.map(([, name]) => name.length)), right = small ? 0 : 6;
       const x = (at) => left + (width - left - right) * (at - from) / (to - from);
       const placed = placeMarks(marks, x, width), rows = Math.max(0, ...placed.map(([, text, row]) => (text ? row + 1 : 0)));
       const above = small ? 4 : 8 + 13 * rows, below = small ? 2 : 20;
-      const y = (value) => above + (height - above - below) * (1 - (value - axis.bottom) / (axis.top - axis.bottom));
+      const y = (value) => above + (height - above - below) * (1 - Math.max(0, value - axis.bottom) / (axis.top - axis.bottom));
       Object.assign(self, { toX: x, toTime: (place) => from + (to - from) * (place - left) / (width - left - right), from, to });
       for (const span of spec.spans || []) {
         const [a, b] = [x(Math.max(from, span.from)), x(Math.min(to, span.to))];

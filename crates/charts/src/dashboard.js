@@ -286,7 +286,7 @@ const dashboard = (nameOf, ready, path = "history", eventsPath = null) => {
     for (const [id, [title, unit, field]] of Object.entries(MEASURES)) {
       const series = lines.map((one, i) => (id === "hits" ? line(one, i, hitRates(one, step)) : line(one, i, one[field], { filled: false })));
       const isQuiet = id === "hits" && totalOf(view)?.hit_rate.slice(shown.steps[0], shown.steps[1] + 1).some((rate) => rate !== null);
-      chart(byId(id), { ...common, label: `${title} in ${shown.name}`, unit, compact: id !== "hits", series, empty: isQuiet ? "Too few reads for a hit rate" : common.empty });
+      chart(byId(id), { ...common, label: `${title} in ${shown.name}`, unit, compact: id !== "hits", warmsUp: id === "hits" && !shown.isSpan, series, empty: isQuiet ? "Too few reads for a hit rate" : common.empty });
     }
     const latencies = lines.flatMap((one, i) => [
       line(one, i, one.p50_seconds, { filled: false, name: `${nameOf(one)}, p50` }),

@@ -31,6 +31,7 @@ mod preview;
 mod probe;
 mod reads;
 mod recorder;
+pub(crate) mod stops;
 mod typed;
 mod unkept;
 
@@ -151,6 +152,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers/undrain", post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)))
         .route("/servers/up", post(async |admin, body: Posted| order(admin, &body, AdminState::Up)))
         .route("/servers/leave", post(change::leave))
+        .route(stops::PATH, post(stops::note))
         .route("/servers/add", post(edit::add))
         .route("/servers/remove", post(edit::remove))
         .route("/servers/replace", post(edit::replace))
@@ -184,7 +186,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 48] = [
+const PATHS: [&str; 49] = [
     "/",
     "/history",
     "/history/step",
@@ -219,6 +221,7 @@ const PATHS: [&str; 48] = [
     "/servers/undrain",
     "/servers/up",
     "/servers/leave",
+    stops::PATH,
     "/servers/add",
     "/servers/remove",
     "/servers/replace",

@@ -89,8 +89,8 @@ impl Unanswered {
 }
 
 impl Other {
-    /// Returns the router's answer to `GET path`.
-    async fn ask(&self, place: usize, path: &str) -> Result<Value, Unanswered> {
+    /// Returns the router's admin address, once it is proven to be that of a member.
+    async fn address(&self, place: usize) -> Result<SocketAddr, Unanswered> {
         if place >= ASKED_MAX {
             return Err(Unanswered::TooMany);
         }
@@ -98,6 +98,12 @@ impl Other {
         if let Some(role) = &self.role {
             (role.expect_member_at(&address.to_string()).await).map_err(Unanswered::Unproven)?;
         }
+        Ok(address)
+    }
+
+    /// Returns the router's answer to `GET path`.
+    async fn ask(&self, place: usize, path: &str) -> Result<Value, Unanswered> {
+        let address = self.address(place).await?;
         let body = client::send(
             TIMEOUT,
             "GET",
@@ -127,6 +133,15 @@ pub(crate) async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, U
             .map(|(place, other)| other.ask(place, path)),
     )
     .await
+}
+
+/// Sends `POST path` to each router, whether or not it accepts that.
+pub(crate) async fn post_to_all(others: &[Other], path: &str, body: &str) {
+    let posts = others.iter().enumerate().map(|(place, other)| async move {
+        let address = other.address(place).await.ok()?.to_string();
+        (client::send(TIMEOUT, "POST", &address, path, body, other.token.as_ref()).await).ok()
+    });
+    join_all(posts).await;
 }
 
 /// Asks the router that leads changes. `None` if that is this router, or if it does not answer.

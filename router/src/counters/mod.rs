@@ -343,6 +343,8 @@ pub(crate) struct Registry {
     /// The servers that were down when the router's last run ended, and have not answered since. Each has the Unix
     /// time at which its outage began.
     pub still_down: Mutex<BTreeMap<String, u64>>,
+    /// How often the member of each server has announced an orderly stop.
+    pub stops: Mutex<BTreeMap<String, u64>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
     /// The errors and failures of the connections that were forgotten.
     former: ServerCounters,

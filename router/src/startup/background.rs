@@ -84,6 +84,7 @@ impl Background {
                 asked.notify_one();
             });
         }
+        let mut announcer = None;
         if !self.admin.is_empty() {
             let (stop, waiting) = (self.stop.clone(), self.stop.clone());
             let admin = Admin {
@@ -99,6 +100,7 @@ impl Background {
                 token: self.access.token.clone(),
                 member: member.clone(),
             };
+            announcer = Some(admin.clone());
             // The coordinator's records have the keys of pending deletes.
             let store = match self.store_routes.has_routes() {
                 true => (self.store_routes).route_layer(from_fn(service::admin::internal::private)),
@@ -124,7 +126,12 @@ impl Background {
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
                 Ok(heard) => {
-                    tokio::spawn(obey_signals(heard, self.stop.clone(), control.clone(), member));
+                    tokio::spawn(obey_signals(
+                        heard,
+                        self.stop.clone(),
+                        control.clone(),
+                        member.zip(announcer),
+                    ));
                 }
                 Err(error) => warn!(%error, "cannot receive signals"),
             }
@@ -208,7 +215,12 @@ impl SignalStreams {
     }
 }
 
-async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control, member: Option<Arc<Membership>>) {
+async fn obey_signals(
+    heard: SignalStreams,
+    stop: Stop,
+    control: Control,
+    member: Option<(Arc<Membership>, Admin)>,
+) {
     let SignalStreams {
         mut terminate,
         mut interrupt,
@@ -234,8 +246,8 @@ async fn obey_signals(heard: SignalStreams, stop: Stop, control: Control, member
     }
     let _ = stop.drained_since.set(clock::now());
     let drained = async {
-        if let Some(member) = member {
-            member.hand_over().await;
+        if let Some((member, admin)) = member {
+            tokio::join!(member.hand_over(), admin::stops::announce(&admin));
         }
         stop.await_lock_holders().await;
         stop.drain();

@@ -201,6 +201,53 @@ fn prometheus_needs_one_target_for_each_machine_and_finds_nothing_wrong_with_a_b
 
 #[test]
 #[ignore = "waits for the routers' rounds"]
+fn an_orderly_restart_is_one_calm_event_and_keeps_the_reasons_of_misses() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    site.client(2).set("gone", "x");
+    assert_eq!(site.client(2).ask("delete gone"), "DELETED");
+    for machine in [2, 3, 4] {
+        site.hearth(machine, "wait --safe --within 2m");
+        site.stop(&[machine]);
+        site.boot(&[(machine, "")]);
+    }
+    site.hearth(4, "wait --safe --within 2m");
+    for at in [2, 3, 4] {
+        eventually(TIMEOUT, "each restart is one event", || {
+            let events = json(&site, at, "/cluster/misses")["events"].take();
+            let is_calm = |event: &&Value| {
+                let text = event["text"].as_str().unwrap_or_default();
+                event["tone"] == "plain" && text.ends_with("restarted with its items")
+            };
+            let calm = events.as_array().into_iter().flatten().filter(is_calm).count();
+            let text = events.to_string();
+            (calm == 3 && !text.contains("was stopped") && !text.contains("is back"))
+                .then_some(())
+                .ok_or(text)
+        });
+    }
+    for (key, reason) in [("gone", "invalidated"), ("new", "compulsory")] {
+        eventually(TIMEOUT, reason, || {
+            site.client(4).get(key);
+            let misses = json(&site, 4, "/misses")["pools"]["main"].take();
+            (misses[reason].as_f64() > Some(0.0))
+                .then_some(())
+                .ok_or(misses.to_string())
+        });
+    }
+    let readers = vec![(site.client(2), keys("key", 20))];
+    while_reading(readers, || {
+        site.crash(3);
+        eventually(TIMEOUT, "a crash is a failure", || {
+            let events = json(&site, 2, "/cluster/misses")["events"].take();
+            let is_crash = |event: &Value| event["text"] == "web3 is down" && event["tone"] == "bad";
+            let is_there = events.as_array().into_iter().flatten().any(is_crash);
+            is_there.then_some(()).ok_or(events.to_string())
+        });
+    });
+}
+
+#[test]
+#[ignore = "waits for the routers' rounds"]
 fn no_client_is_blamed_when_a_joining_machine_is_emptied() {
     let mut site = Site::warm(&[2, 3, 4]);
     let readers = [2, 3].map(|at| (site.client(at), keys("key", 20)));

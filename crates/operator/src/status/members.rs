@@ -4,13 +4,21 @@ use admin_api::change::{Change, Trouble};
 use admin_api::checks::{Contact, Overview, Pool, Router, Server};
 use admin_api::member::{self, Member, Stage};
 
-use super::overview::Cluster as _;
+use super::overview::{Cluster as _, has_just_started};
 use super::problem::{Problem, problem};
 use crate::text::several;
 
 /// The members that have answered.
 pub(crate) fn members(cluster: &Overview) -> impl Iterator<Item = &Member> {
     cluster.reports().filter_map(|(_, report)| report.member.as_ref())
+}
+
+/// The names of the members of a cluster that have just started.
+pub(super) fn returning(cluster: &Overview) -> Vec<&str> {
+    let started = cluster.reports().filter(|(_, report)| has_just_started(report));
+    let members = started.filter_map(|(_, report)| report.member.as_ref());
+    let joined = members.filter(|member| member.stage == Stage::Joined);
+    joined.map(|member| member.name.as_str()).collect()
 }
 
 /// The member that was asked.

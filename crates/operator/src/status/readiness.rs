@@ -7,7 +7,7 @@ use admin_api::change::{Copies, Delay};
 use admin_api::checks::{Overview, Pool, Server, Unused};
 use admin_api::member::{Code, Stage};
 
-use super::members::{is_waiting, members};
+use super::members::{is_waiting, members, returning};
 use super::overview::{Cluster as _, has_just_started};
 use super::problems::problems;
 use crate::cures;
@@ -30,6 +30,17 @@ const HARMLESS: [&str; 14] = [
     "requests_fail",
     "rule_misses_changes",
     "rules_missing",
+];
+/// The problems that a member has, or causes at the others, while it takes its place again after a start.
+const OF_RETURN: [&str; 8] = [
+    "coordinator_unusable",
+    "copies_missing",
+    "restart_unnoticed",
+    "router_lost",
+    "router_unready",
+    "server_closed",
+    "server_unused",
+    "server_withheld",
 ];
 /// The fewest members with a server of which more than half remain when one stops.
 const MAJORITY_MEMBERS_MIN: usize = 3;
@@ -71,10 +82,21 @@ pub(crate) fn endless_refills(cluster: &Overview) -> Vec<String> {
 
 /// Whether any one machine can stop, and leave a majority and a replica of each key that is not evicted.
 pub(crate) fn safe_to_stop(cluster: &Overview) -> Readiness {
-    let found = problems(cluster)
-        .into_iter()
-        .filter(|it| !HARMLESS.contains(&it.code));
-    let mut reasons = Vec::from_iter(found.map(|it| format!("{} {}", it.what, it.cure)));
+    let mut found = problems(cluster);
+    found.retain(|problem| !HARMLESS.contains(&problem.code));
+    let returning = returning(cluster).join(", ");
+    let mut reasons = Vec::new();
+    if !returning.is_empty() && found.iter().any(|problem| OF_RETURN.contains(&problem.code)) {
+        found.retain(|problem| !OF_RETURN.contains(&problem.code));
+        reasons.push(format!(
+            "{returning} has just started, and is getting back in sync. That is normal, and needs no action."
+        ));
+    }
+    reasons.extend(
+        found
+            .iter()
+            .map(|problem| format!("{} {}", problem.what, problem.cure)),
+    );
     // The layout is judged only when it is known and final.
     let own = cluster.reports().next().map(|(_, report)| report);
     if is_waiting(cluster) || own.is_none_or(|own| own.unready.is_some() || own.change.doubt().is_some()) {
@@ -313,7 +335,7 @@ mod tests {
         let router = |number| {
             let member = json!({"name": format!("web{number}"), "stage": "joined", "copies": 2, "server": server(number)});
             let change = json!({"phase": "steady", "cluster": {}, "copies": {"main": {"wanted": 2, "full": machines.min(2)}}});
-            json!({"name": format!("web{number}:9311"), "contact": "answers", "report": {"member": member, "change": change}})
+            json!({"name": format!("web{number}:9311"), "contact": "answers", "report": {"member": member, "change": change, "uptime_seconds": 600}})
         };
         let mut cluster = json!({
             "pools": [{"name": "main", "copies": 2, "servers": Vec::from_iter((1..=machines).map(server))}],
@@ -377,6 +399,24 @@ mod tests {
         );
         let full_disk = json!({"invalidations": {"write_error": "full"}});
         check(3, &[(REPORT, full_disk)], ["ready", "wait"]);
+    }
+
+    #[test]
+    fn a_member_that_has_just_started_is_said_to_return_and_nobody_is_told_to_empty_it() {
+        let closed = (
+            REPORT,
+            json!({"invalidations": {"servers": [{"server": "web2", "closed": true}]}}),
+        );
+        check(
+            3,
+            std::slice::from_ref(&closed),
+            ["wait web2", "wait restart the server empty"],
+        );
+        let [_, safe] = verdicts(3, &[closed, (REPORT, json!({"uptime_seconds": 2}))]);
+        assert!(
+            safe.starts_with("wait web2 has just started") && !safe.contains("empty"),
+            "{safe}"
+        );
     }
 
     #[test]

@@ -207,16 +207,19 @@ fn of_pending_deletes(cluster: &Overview, report: &Report, silent: &BTreeSet<&st
             continue;
         }
         if pending.closed && report.unready.is_none() && !report.change.withheld.contains(&pending.server) {
+            let server = &pending.server;
+            let cure = match members::returning(cluster).is_empty() {
+                true => format!(
+                    "If this lasts, check that all routers run, and that they reach the server and the coordinator. If a router is gone for good or has lost its --state directory, restart the server empty. Then send {{\"server\": \"{server}\"}} to POST /invalidations/discard."
+                ),
+                false => "A member has just started. Wait a few seconds.".to_owned(),
+            };
             add(
                 "server_closed",
                 format!(
-                    "the router does not read from the server {}, because deletes may be pending there",
-                    pending.server
+                    "the router does not read from the server {server}, because deletes may be pending there"
                 ),
-                &format!(
-                    "If this lasts, check that all routers run, and that they reach the server and the coordinator. If a router is gone for good or has lost its --state directory, restart the server empty. Then send {{\"server\": \"{}\"}} to POST /invalidations/discard.",
-                    pending.server
-                ),
+                &cure,
             );
         }
         if let Some(age) = pending

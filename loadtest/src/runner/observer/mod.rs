@@ -122,7 +122,7 @@ impl ClusterObserver {
 
     async fn follow_events(self, admin: String, token: Option<Token>) {
         loop {
-            let answer = http::request("GET", &admin, "/cluster/misses", "", token.as_ref()).await;
+            let answer = http::request("GET", &admin, "/cluster/misses?events=all", "", token.as_ref()).await;
             if let Some(misses) = answer.ok().and_then(|text| serde_json::from_str(&text).ok()) {
                 self.event_log.borrow_mut().misses(misses, self.now());
             }

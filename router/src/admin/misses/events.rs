@@ -34,6 +34,8 @@ pub(in crate::admin) struct ServerSnapshot {
     pub(in crate::admin) is_down: bool,
     /// How often the server was marked down.
     pub(in crate::admin) failures: u64,
+    /// How often its member has announced an orderly stop.
+    pub(in crate::admin) stops: u64,
 }
 
 pub(in crate::admin) const fn is_down(state: ServerState) -> bool {
@@ -56,6 +58,8 @@ pub(in crate::admin) enum Cause {
     Down(String),
     Blip(String),
     Up(String),
+    /// The member of this server is stopping in good order.
+    Stop(String),
     /// This pool has other servers.
     Servers(String),
     /// A server was ejected from the ring of this pool, or has returned to it.
@@ -66,7 +70,7 @@ pub(in crate::admin) enum Cause {
 impl Cause {
     pub(in crate::admin) fn server(&self) -> Option<&str> {
         match self {
-            Self::Down(name) | Self::Blip(name) | Self::Up(name) => Some(name),
+            Self::Down(name) | Self::Blip(name) | Self::Up(name) | Self::Stop(name) => Some(name),
             Self::None | Self::Servers(_) | Self::Ejection(_) | Self::Routes => None,
         }
     }
@@ -76,6 +80,14 @@ impl Cause {
 pub(super) const DOWN: &str = "is down";
 pub(super) const BLIP: &str = "was down for a moment";
 pub(super) const UP: &str = "is up again";
+/// The same for an orderly stop and its end.
+pub(in crate::admin) const STOPPED: &str = "was stopped";
+pub(super) const BACK: &str = "is back";
+/// The same for a start of the router, and for what has become of a server's items.
+pub(in crate::admin) const STARTED: &str = "was started";
+pub(super) const RESTARTED_EMPTY: &str = "restarted empty";
+pub(super) const RESTARTED_WITH_ITEMS: &str = "restarted with its items";
+pub(super) const WAS_EMPTIED: &str = "was emptied";
 
 #[derive(Default)]
 struct Events(Vec<Event>);
@@ -143,13 +155,21 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
         let Some(old) = before.servers.get(name) else {
             continue;
         };
-        let (tone, what, cause): (_, _, fn(String) -> Cause) = match (old.is_down, server.is_down) {
-            (false, true) => (Tone::Bad, DOWN, Cause::Down),
-            (true, false) => (Tone::Good, UP, Cause::Up),
-            (false, false) if server.failures > old.failures => (Tone::Bad, BLIP, Cause::Blip),
-            _ => continue,
+        let mut add = |tone, what, cause: fn(String) -> Cause| {
+            events.add(tone, format!("{name} {what}"), cause(name.clone()));
         };
-        events.add(tone, format!("{name} {what}"), cause(name.clone()));
+        // A stop comes after the end of an earlier outage, and before the failures that it causes.
+        if old.is_down && !server.is_down {
+            add(Tone::Good, UP, Cause::Up);
+        }
+        if server.stops > old.stops {
+            add(Tone::Plain, STOPPED, Cause::Stop);
+        }
+        if !old.is_down && server.is_down {
+            add(Tone::Bad, DOWN, Cause::Down);
+        } else if !old.is_down && server.failures > old.failures {
+            add(Tone::Bad, BLIP, Cause::Blip);
+        }
     }
     for (pool, name) in now.ejected.difference(&before.ejected) {
         events.add(
@@ -280,6 +300,7 @@ mod tests {
         let down = with(ServerSnapshot {
             is_down: true,
             failures: 1,
+            stops: 0,
         });
         let up = with(ServerSnapshot {
             failures: 1,

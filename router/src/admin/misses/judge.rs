@@ -165,7 +165,8 @@ impl Case<'_> {
                 .filter(|loss| loss.could_be_warm)
                 .map(|_| Cause::ColdChange),
             Reason::Unknown
-                if self.note().is_none() && self.loss(|loss| loss.is_inherited && loss.is_certain).is_some() =>
+                if self.note().is_none()
+                    && self.loss(|loss| loss.is_inherited && loss.is_certain).is_some() =>
             {
                 Some(Cause::Reboot)
             }

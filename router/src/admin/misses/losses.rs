@@ -11,7 +11,7 @@ use miss_reason::internal::Tick;
 use servers::server::{Address, Server};
 use service::history::{History, MarkId, Tone};
 
-use super::events::{Cause, Event, listed};
+use super::events::{BACK, Cause, Event, RESTARTED_EMPTY, RESTARTED_WITH_ITEMS, WAS_EMPTIED, listed};
 use super::judge::{Keys, Loss, REFILL_SECONDS};
 use super::past::{LOST_SECONDS, OpenOutage};
 use super::places::Rings;
@@ -37,14 +37,14 @@ const EMPTIED: &str = "its items are lost, so each of its keys misses once, unle
 /// The event of a server whose statistics show `change`.
 pub(in crate::admin) fn restart_line(server: &Server, change: Change) -> (Tone, EventLine) {
     let (tone, event, what, effect) = match change {
-        Change::RestartedEmpty => (Tone::Warn, "server_restarted", "restarted empty", EMPTIED),
+        Change::RestartedEmpty => (Tone::Warn, "server_restarted", RESTARTED_EMPTY, EMPTIED),
         Change::RestartedWithItems => (
             Tone::Plain,
             "server_restarted",
-            "restarted with its items",
+            RESTARTED_WITH_ITEMS,
             "it stays warm",
         ),
-        Change::Flushed => (Tone::Warn, "server_emptied", "was emptied", EMPTIED),
+        Change::Flushed => (Tone::Warn, "server_emptied", WAS_EMPTIED, EMPTIED),
     };
     let line = EventLine {
         cause: (change == Change::Flushed).then(|| "it may have held stale values".to_owned()),
@@ -96,7 +96,8 @@ impl Scene<'_> {
             }
             self.history.mark_with_cost(unix, tone, line.text, kind.name())
         };
-        self.opened.push((mark, kind, about_servers(&[&report.server.name])));
+        self.opened
+            .push((mark, kind, about_servers(&[&report.server.name])));
         report.has_baseline.then_some(mark)
     }
 
@@ -143,6 +144,16 @@ struct Outage {
     ended: Option<Tick>,
     /// Whether it began before the router's start, so that no key has a note from before it.
     is_inherited: bool,
+    kind: OutageKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OutageKind {
+    Failure,
+    /// An orderly stop. An idle router never marks the server down, so its restart ends the outage.
+    Announced,
+    /// An orderly stop for which the router has marked the server down.
+    AnnouncedAndDown,
 }
 
 #[derive(Default)]
@@ -195,6 +206,10 @@ impl Losses {
                 began: scene.now,
                 ended: None,
                 is_inherited: true,
+                kind: match open.is_planned {
+                    true => OutageKind::Announced,
+                    false => OutageKind::Failure,
+                },
             };
             self.outages.insert(server.clone(), outage);
         }
@@ -250,7 +265,15 @@ impl Losses {
         for Event { tone, text, cause } in events {
             let server = cause.server().and_then(|name| scene.address(name)).cloned();
             match (cause, server) {
-                (cause @ (Cause::Down(_) | Cause::Blip(_)), Some(server)) => {
+                (Cause::Down(_), Some(server)) if let Some(stop) = self.lasting_stop(&server) => {
+                    stop.kind = OutageKind::AnnouncedAndDown;
+                }
+                (Cause::Blip(name) | Cause::Up(name), Some(server))
+                    if self.lasting_stop(&server).is_some() =>
+                {
+                    self.end_stop(scene, &name, &server);
+                }
+                (cause @ (Cause::Down(_) | Cause::Blip(_) | Cause::Stop(_)), Some(server)) => {
                     let about = about_servers(cause.server().as_slice());
                     let at = cause.server().and_then(scene.silent_since).unwrap_or(now);
                     let mark = scene.mark(at, tone, text, (EventKind::Outage, about));
@@ -261,6 +284,10 @@ impl Losses {
                             began: now,
                             ended: None,
                             is_inherited: false,
+                            kind: match cause {
+                                Cause::Stop(_) => OutageKind::Announced,
+                                _ => OutageKind::Failure,
+                            },
                         },
                     );
                     if matches!(cause, Cause::Blip(_)) {
@@ -319,6 +346,19 @@ impl Losses {
         self.all
             .retain(|loss| !loss.is_inherited || now <= loss.at.plus(LOST_SECONDS));
         self.emptied.retain(|_, at| now <= at.plus(REFILL_SECONDS));
+    }
+
+    /// The outage of a server that was stopped in good order, and is not back yet.
+    fn lasting_stop(&mut self, server: &Address) -> Option<&mut Outage> {
+        let outage = self.outages.get_mut(server)?;
+        (outage.ended.is_none() && outage.kind != OutageKind::Failure).then_some(outage)
+    }
+
+    fn end_stop(&mut self, scene: &mut Scene<'_>, name: &str, server: &Address) {
+        scene
+            .history
+            .mark(scene.now_unix, Tone::Plain, format!("{name} {BACK}"));
+        self.end_outage(scene, server);
     }
 
     fn end_outage(&mut self, scene: &Scene<'_>, server: &Address) {
@@ -399,6 +439,13 @@ impl Losses {
         let mut flushed = Vec::new();
         for report in reports {
             let (name, address) = (&report.server.name, &report.server.address);
+            if report.change != Change::Flushed
+                && self
+                    .lasting_stop(address)
+                    .is_some_and(|stop| stop.kind == OutageKind::Announced)
+            {
+                self.end_stop(scene, name, address);
+            }
             let is_echo = self
                 .own_flush
                 .is_some_and(|at| Some(at.plus(1)) >= report.before.1);

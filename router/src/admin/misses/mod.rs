@@ -13,6 +13,7 @@ mod judge;
 mod losses;
 pub(super) mod past;
 mod places;
+mod planned;
 pub(super) mod poll;
 mod prices;
 pub(super) mod report;

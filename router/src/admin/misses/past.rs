@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use service::history::{History, Kind, Mark, MarkId, Measure, Point};
 
-use super::events::{BLIP, DOWN, UP};
+use super::events::{BACK, BLIP, DOWN, STOPPED, UP};
 
 /// The usual share of misses is that of this many steps with gets.
 const USUAL_STEPS: usize = 60;
@@ -23,6 +23,8 @@ pub(in crate::admin) struct OpenOutage {
     pub server: String,
     pub began_unix: u64,
     pub ended_unix: Option<u64>,
+    /// Whether it is an orderly stop.
+    pub is_planned: bool,
 }
 
 /// The open outages of one server, oldest first. Only the last one can still last.
@@ -30,7 +32,11 @@ fn open_outages(history: &History, server: &str) -> Vec<OpenOutage> {
     let is = |mark: &Mark, what| mark.text == format!("{server} {what}");
     let mut open: Vec<OpenOutage> = Vec::new();
     for (id, (mark, cost)) in history.mark_ids().zip(history.marks_with_costs()) {
-        if !mark.text.starts_with(server) || ![DOWN, BLIP, UP].into_iter().any(|what| is(mark, what)) {
+        if !mark.text.starts_with(server)
+            || ![DOWN, BLIP, UP, STOPPED, BACK]
+                .into_iter()
+                .any(|what| is(mark, what))
+        {
             continue;
         }
         if let Some(last) = open.last_mut() {
@@ -43,6 +49,7 @@ fn open_outages(history: &History, server: &str) -> Vec<OpenOutage> {
                 server: server.to_owned(),
                 began_unix: mark.at,
                 ended_unix: is(mark, BLIP).then_some(mark.at + 1),
+                is_planned: is(mark, STOPPED),
             });
         }
     }

@@ -169,6 +169,12 @@ pub(in crate::admin) fn add(sum: &mut Misses, other: Misses) {
     put_into_words(sum);
 }
 
+/// Makes one event of each orderly restart.
+pub(in crate::admin) fn fold_restarts(report: &mut Misses) {
+    report.events = super::planned::fold(std::mem::take(&mut report.events));
+    put_into_words(report);
+}
+
 fn put_into_words(report: &mut Misses) {
     report.sentence = sentence(
         &report.per_second,

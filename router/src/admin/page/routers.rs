@@ -204,9 +204,11 @@ pub(crate) async fn own_misses(
     pages::json(StatusCode::OK, &misses)
 }
 
-/// `GET /cluster/misses`: the reasons and events of all routers that answer, added up.
+/// `GET /cluster/misses`: the reasons and events of all routers that answer, added up. An orderly restart is one event,
+/// unless the query is `events=all`.
 pub(crate) async fn misses(
     State(admin): State<Admin>,
+    uri: Uri,
     recorder: Extension<Arc<Recorder>>,
     Extension(sees): Extension<Sees>,
 ) -> Response {
@@ -221,6 +223,9 @@ pub(crate) async fn misses(
             Some(other) => report::add(&mut sum, other),
             None => sum.is_complete = false,
         }
+    }
+    if uri.query() != Some("events=all") {
+        report::fold_restarts(&mut sum);
     }
     let mut sum = json!(sum);
     Mask(sees, &admin.shared).events(&mut sum["events"]);

@@ -23,6 +23,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::forecast;
+use super::misses::events::{STARTED, STOPPED};
 use super::misses::past::Past;
 use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
@@ -131,7 +132,7 @@ impl Recorder {
         history.mark(
             clock::unix().as_secs(),
             Tone::Plain,
-            format!("{name} was started"),
+            format!("{name} {STARTED}"),
         );
         let recorder = Arc::new(Self {
             directory,
@@ -151,7 +152,7 @@ impl Recorder {
             prefixes: [].into(),
         };
         recorder.readings.lock().add(at_start);
-        tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder)), Arc::clone(shared)));
+        tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder), Arc::clone(shared))));
         tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared), past));
         recorder
     }
@@ -258,23 +259,28 @@ impl Recorder {
 
 /// Saves the history when the runtime drops the recording task. The router still holds its state directory at
 /// that point.
-struct SavedAtEnd(Arc<Recorder>);
+struct SavedAtEnd(Arc<Recorder>, Arc<Shared>);
 
 impl Drop for SavedAtEnd {
     fn drop(&mut self) {
-        self.0.save();
+        let Self(recorder, shared) = self;
+        if let Some(server) = super::stops::own_server(shared) {
+            let text = format!("{server} {STOPPED}");
+            recorder.history().mark(clock::unix().as_secs(), Tone::Plain, text);
+        }
+        recorder.save();
     }
 }
 
-async fn record(recorder: SavedAtEnd, shared: Arc<Shared>) {
-    let SavedAtEnd(recorder) = &recorder;
+async fn record(saved: SavedAtEnd) {
+    let SavedAtEnd(recorder, shared) = &saved;
     let mut before = Before::default();
     let (mut saved_at, mut saved_mark) = (clock::unix().as_secs(), None);
     loop {
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
-            recorder.sample(&shared, now, &mut before);
-            recorder.outlook.take_reading(&shared);
+            recorder.sample(shared, now, &mut before);
+            recorder.outlook.take_reading(shared);
             shared.registry.by_prefix.lock().learn();
         }
         let mark = recorder.history.lock().mark_ids().last();

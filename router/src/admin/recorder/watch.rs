@@ -148,6 +148,8 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
             is_down: is_down(shared.registry.state(name))
                 || shared.registry.still_down.lock().contains_key(name),
             failures: counted.iter().map(|counted| counted.counters.tkos.get()).sum(),
+            // The announcement comes before the failures, so it is read after them.
+            stops: shared.registry.stops.lock().get(name).copied().unwrap_or(0),
         };
         (name.clone(), server)
     };
