@@ -161,6 +161,11 @@ pub fn bytes(value: u64) -> String {
     format!("{} GiB", three_digits(value / 1_073_741_824.0))
 }
 
+/// Two shares as `84 to 88 %`, rounded outwards.
+pub(crate) fn percent_range([low, high]: [f64; 2]) -> String {
+    format!("{:.0} to {:.0} %", (100.0 * low).floor(), (100.0 * high).ceil())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

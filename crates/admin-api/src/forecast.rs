@@ -29,17 +29,38 @@ pub struct Pool {
     pub items: f64,
     pub reads_per_second: f64,
     pub hit_rate: f64,
+    /// The number of reads on which these two rest. 0.5.0 does not say.
+    pub counted_reads: Option<f64>,
     /// The evictions of all servers, divided by the replication factor.
     pub evictions_per_second: f64,
     /// The share of the reads that go to the busiest server first.
     pub busiest: f64,
-    /// How long the youngest server has run. Its sample knows no key from before.
+    /// How long the youngest server has run. A member's sample of requests is no older.
     pub uptime_seconds: Option<u64>,
-    /// Empty if the servers' samples give no estimate. `no_rows` then says why.
+    /// Empty if the sampled requests give no estimate. `no_rows` then says why.
     pub rows: Vec<Row>,
     pub no_rows: Option<String>,
     /// Pairs of a multiple of the memory and its hit rate, in ascending order.
     pub by_memory: Vec<(f64, f64)>,
+    /// The range of each of these hit rates. 0.5.0 has none.
+    pub ranges_by_memory: Vec<[f64; 2]>,
+}
+
+impl Pool {
+    /// The row for a multiple of the memory, between its neighbours in `by_memory`. `None` beyond those.
+    #[must_use]
+    pub fn with_memory(&self, factor: f64) -> Option<Row> {
+        let mut pairs = self.by_memory.windows(2);
+        let place = pairs.position(|pair| (pair[0].0..=pair[1].0).contains(&factor))?;
+        let (less, more) = (self.by_memory[place], self.by_memory[place + 1]);
+        let between = |low: f64, high: f64| low + (high - low) * (factor - less.0) / (more.0 - less.0);
+        let ranges = self.ranges_by_memory.get(place..=place + 1);
+        Some(Row {
+            change: Change::Other,
+            hit_rate: between(less.1, more.1),
+            range: ranges.map(|ranges| [0, 1].map(|end| between(ranges[0][end], ranges[1][end]))),
+        })
+    }
 }
 
 /// The hit rate after a change, once the cache has settled.
@@ -49,6 +70,8 @@ pub struct Pool {
 pub struct Row {
     pub change: Change,
     pub hit_rate: f64,
+    /// The lowest and the highest hit rate that the evidence allows. 0.5.0 has none.
+    pub range: Option<[f64; 2]>,
 }
 
 /// How a layout differs from the present one.

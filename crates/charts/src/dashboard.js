@@ -57,7 +57,7 @@ const barOf = (share) => {
 };
 
 /* What other amounts of memory would change: a table of absolute figures, so that nobody has to calculate. */
-const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second: misses, prefixes }, limit) => {
+const memoryTable = ({ limits_bytes: limits, hit_rates: rates, hit_rate_ranges: ranges, misses_per_second: misses, prefixes }, limit) => {
   const now = limits.indexOf(limit);
   const cells = (values, unit, isBetter) => values.map((value, i) => {
     const text = amount(value, unit), same = text === amount(values[now], unit);
@@ -65,6 +65,7 @@ const memoryTable = ({ limits_bytes: limits, hit_rates: rates, misses_per_second
   });
   const less = (one, two) => one < two, more = (one, two) => one > two;
   const rows = [["Hit rate", ...cells(rates, "percent", more)], ["Database reads", ...cells(misses, "per second", less)]];
+  if (ranges) rows.splice(1, 0, ["Range", ...ranges.map(([low, high], i) => make("span", i === now ? "" : `${Math.floor(100 * low)} to ${Math.ceil(100 * high)} %`, "dim"))]);
   for (const one of prefixes.slice(0, 6)) rows.push([`Database reads for keys that begin with ${one.prefix}`, ...cells(one.misses_per_second, "per second", less)]);
   const made = tableOf(["Memory", ...limits.map((one, i) => `${amount(one, "bytes")}${i === now ? " (now)" : ""}`)], rows);
   made.className = "figures";

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use admin_api::forecast::Row;
 use serde_json::{Value, json};
 use service::charts::dashboard;
 
@@ -27,19 +28,6 @@ pub(super) struct Estimate {
     pub(super) recent_misses: Curve,
     /// Miss curves by key prefix.
     prefixes: BTreeMap<String, Curve>,
-    pub(super) lately: Lately,
-}
-
-/// The misses per second of a server's last minutes. Older servers report none.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Lately {
-    /// The number of misses in its sample.
-    pub(super) sampled: f64,
-    pub(super) all: f64,
-    /// The misses of keys that are new, deleted or expired.
-    pub(super) unavoidable: f64,
-    /// The other misses that an LRU cache would have had.
-    pub(super) of_lru: Curve,
 }
 
 /// Misses per second as a function of memory size. The size is a factor: 1 is the current size.
@@ -78,37 +66,25 @@ impl Answer {
         let mut estimate = Estimate {
             gets_per_second,
             recent_gets_per_second: or_zero("recent_gets_per_second"),
-            lately: Lately {
-                sampled: or_zero("sampled_misses"),
-                all: or_zero("sampled_misses_per_second"),
-                unavoidable: or_zero("unavoidable_misses_per_second"),
-                of_lru: Curve::default(),
-            },
             ..Estimate::default()
         };
         for (name, value) in stats {
             let mut words = name.splitn(3, ':');
-            if let Some(period @ ("misses_per_second" | "recent_misses_per_second" | "lru_misses_per_second")) =
-                words.next()
+            if let Some(period @ ("misses_per_second" | "recent_misses_per_second")) = words.next()
                 && let Some(memory) = words.next().and_then(number)
                 && let Some(misses) = number(value)
             {
                 let curve = match words.next() {
                     _ if period.starts_with("recent") => &mut estimate.recent_misses,
-                    _ if period.starts_with("lru") => &mut estimate.lately.of_lru,
                     None => &mut estimate.misses,
                     Some(prefix) => estimate.prefixes.entry(prefix.to_owned()).or_default(),
                 };
                 curve.0.push((memory, misses));
             }
         }
-        let curves = [
-            &mut estimate.misses,
-            &mut estimate.recent_misses,
-            &mut estimate.lately.of_lru,
-        ]
-        .into_iter()
-        .chain(estimate.prefixes.values_mut());
+        let curves = [&mut estimate.misses, &mut estimate.recent_misses]
+            .into_iter()
+            .chain(estimate.prefixes.values_mut());
         curves.for_each(|curve| curve.0.sort_by(|one, other| one.0.total_cmp(&other.0)));
         Self::Estimate(estimate)
     }
@@ -132,9 +108,9 @@ impl Keys {
     }
 }
 
-/// Turns an estimate of [`of_pool`] into that of the clients. `hit_rate` gives theirs for a multiple of the memory. Each
+/// Turns an estimate of [`of_pool`] into that of the clients. `row` gives their hit rate for a multiple of the memory. Each
 /// prefix keeps its share of today's misses, and of the misses that other memory adds or saves.
-pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, hit_rate: impl Fn(f64) -> f64) {
+pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, row: impl Fn(f64) -> Row) {
     let number = |value: &Value| value.as_f64().unwrap_or(0.0);
     let numbers = |values: &Value| Vec::from_iter(values.as_array().into_iter().flatten().map(number));
     let limits = numbers(&memory["limits_bytes"]);
@@ -142,10 +118,17 @@ pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, hit_rate: im
     let Some(now) = limits.iter().position(|other| *other == limit) else {
         return;
     };
-    let rates = Vec::from_iter(limits.iter().map(|other| hit_rate(other / limit)));
+    let rows = Vec::from_iter(limits.iter().map(|other| row(other / limit)));
+    let rates = Vec::from_iter(rows.iter().map(|row| row.hit_rate));
     let of_clients = Vec::from_iter(rates.iter().map(|rate| (1.0 - rate) * gets_per_second));
     let of_servers = numbers(&memory["misses_per_second"]);
-    let share = |part: f64, all: f64| if all == 0.0 { 0.0 } else { (part / all).clamp(0.0, 1.0) };
+    let share = |part: f64, all: f64| {
+        if all == 0.0 {
+            0.0
+        } else {
+            (part / all).clamp(0.0, 1.0)
+        }
+    };
     for prefix in memory["prefixes"].as_array_mut().into_iter().flatten() {
         let own = numbers(&prefix["misses_per_second"]);
         let today = share(own[now], of_servers[now]) * of_clients[now];
@@ -157,6 +140,7 @@ pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, hit_rate: im
         prefix["misses_per_second"] = json!(Vec::from_iter(then));
     }
     memory["hit_rates"] = json!(rates);
+    memory["hit_rate_ranges"] = json!(Vec::from_iter(rows.iter().map(|row| row.range)));
     memory["misses_per_second"] = json!(of_clients);
     memory["is_of_clients"] = json!(true);
 }
@@ -261,9 +245,15 @@ mod tests {
             "limit_bytes": 4, "limits_bytes": [4, 8], "misses_per_second": [200, 120],
             "prefixes": [{"misses_per_second": [100, 100]}, {"misses_per_second": [100, 20]}],
         });
-        for_clients(&mut memory, 160.0, |factor| if factor > 1.0 { 0.75 } else { 0.5 });
+        for_clients(&mut memory, 160.0, |factor| {
+            let hit_rate = if factor > 1.0 { 0.75 } else { 0.5 };
+            admin_api::build!(super::Row { hit_rate })
+        });
         let of_prefix = |place: usize| &memory["prefixes"][place]["misses_per_second"];
-        assert_eq!([of_prefix(0), of_prefix(1)], [&json!([40.0, 40.0]), &json!([40.0, 0.0])]);
+        assert_eq!(
+            [of_prefix(0), of_prefix(1)],
+            [&json!([40.0, 40.0]), &json!([40.0, 0.0])]
+        );
     }
 
     #[test]

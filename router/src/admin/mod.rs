@@ -130,6 +130,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/misses", get(page::routers::own_misses))
         .route("/cluster/misses", get(page::routers::misses))
         .route("/forecast", get(outlook::own))
+        .route(outlook::prediction::PATH, get(outlook::prediction::own_requests))
         .route("/cluster/forecast", get(outlook::of_cluster))
         .route("/checks", get(checks::of_router))
         .route("/cluster/checks", get(checks::of_cluster))
@@ -186,7 +187,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 49] = [
+const PATHS: [&str; 50] = [
     "/",
     "/history",
     "/history/step",
@@ -199,6 +200,7 @@ const PATHS: [&str; 49] = [
     "/misses",
     "/cluster/misses",
     "/forecast",
+    outlook::prediction::PATH,
     "/cluster/forecast",
     "/checks",
     "/cluster/checks",

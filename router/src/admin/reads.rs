@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use servers::clock;
 
+use super::outlook::logs::Logs;
+use super::outlook::prediction::Predictions;
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 
@@ -23,8 +25,10 @@ const READINGS_MAX: usize = 30;
 pub(super) struct Reads {
     pub hits: f64,
     pub misses: f64,
-    /// The hits whose first server lacked the item.
+    /// The hits whose first server lacked the item. Routers of 0.5.0 need them for their forecasts.
     pub later_hits: f64,
+    /// The number of gets on which rates rest. Routers of 0.5.0 report none.
+    pub counted: f64,
     /// The gets that went to each server first.
     pub by_server: BTreeMap<String, f64>,
 }
@@ -51,6 +55,7 @@ impl Reads {
         add(&mut self.hits, other.hits);
         add(&mut self.misses, other.misses);
         add(&mut self.later_hits, other.later_hits);
+        add(&mut self.counted, other.counted);
         for (server, gets) in &other.by_server {
             add(self.by_server.entry(server.clone()).or_default(), *gets);
         }
@@ -58,7 +63,7 @@ impl Reads {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "for rates")]
-fn counted(shared: &Shared) -> ByPool {
+pub(super) fn counted(shared: &Shared) -> ByPool {
     let config = shared.config.load();
     let destinations = BTreeMap::from_iter(shared.registry.destinations());
     let pools = config.pools.iter().map(|view| {
@@ -108,6 +113,7 @@ impl Readings {
                 let weight = 1.0 / age.as_secs_f64().max(1.0);
                 rates.add(reads, weight);
                 rates.add(before, -weight);
+                rates.counted = (reads.gets() - before.gets()).max(0.0);
             }
             *reads = rates;
         }
@@ -119,6 +125,9 @@ impl Readings {
 #[derive(Debug, Default)]
 pub(super) struct Outlook {
     pub(super) readings: Mutex<Readings>,
+    /// Lock it before the recorder's figures of the servers.
+    pub(super) logs: Mutex<Logs>,
+    pub(super) predictions: Predictions,
     pub(super) shown: Mutex<Option<(Instant, HashMap<String, Value>)>>,
     /// Only one task renews `shown`.
     pub(super) renewing: tokio::sync::Mutex<()>,

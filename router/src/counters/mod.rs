@@ -11,6 +11,7 @@ pub(crate) mod of_servers;
 pub(crate) mod pools;
 pub(crate) mod prefixes;
 pub(crate) mod recent;
+pub(crate) mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -340,6 +341,7 @@ pub(crate) struct Registry {
     pub by_prefix: Arc<Mutex<Prefixes>>,
     /// It is set if the router has an admin server, which finds the reasons.
     pub misses: OnceLock<MissLog>,
+    pub tap: requests::Tap,
     /// The servers that were down when the router's last run ended, and have not answered since. Each has the Unix
     /// time at which its outage began.
     pub still_down: Mutex<BTreeMap<String, u64>>,

@@ -58,6 +58,13 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
 
     let clients = vec![site.client(1), site.client(2), site.client(3)];
     let mut application = Application { clients, state: 1 };
+    application.hit_rate(20);
+    eventually(TIMEOUT, "a handful of reads gives no verdict", || {
+        let (_, said) = run(&site.command(1, "resize --to 3 --database 1000"));
+        (said.contains("no verdict") && !said.contains("Restarts"))
+            .then_some(())
+            .ok_or(said)
+    });
     application.hit_rate(3_000);
     let counted = application.hit_rate(4_000);
     // The first fill leaves the figures after a while.
@@ -81,6 +88,7 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         "2 machines",
         "4 machines",
         "1 replica ",
+        "range",
         "3 replicas",
         "Warning: A server has run for only",
     ] {
@@ -104,6 +112,13 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         "{counted}: {answer}"
     );
     assert!(site.hearth(1, &resize).contains("They evict replicas"));
+    eventually(TIMEOUT, "resize and forecast agree on a restart", || {
+        let json = |line| serde_json::from_str::<Value>(&site.hearth(1, line)).expect("JSON");
+        let down = json("forecast --json")["rows"][1].take();
+        let restart = json("resize --to 3 --json")["calculated"]["table"][0].take();
+        let is_same = (number(&down["range"][0]) - number(&restart["hit_rate"])).abs() < 0.01;
+        is_same.then_some(()).ok_or(format!("{down} {restart}"))
+    });
     let status: Value = serde_json::from_str(&site.hearth(1, "status --json")).expect("JSON");
     assert!(
         status["held"]["is_lower_limit"] == true && number(&status["held"]["items"]) < held,

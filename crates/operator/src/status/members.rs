@@ -13,12 +13,12 @@ pub(crate) fn members(cluster: &Overview) -> impl Iterator<Item = &Member> {
     cluster.reports().filter_map(|(_, report)| report.member.as_ref())
 }
 
-/// The names of the members of a cluster that have just started.
-pub(super) fn returning(cluster: &Overview) -> Vec<&str> {
-    let started = cluster.reports().filter(|(_, report)| has_just_started(report));
-    let members = started.filter_map(|(_, report)| report.member.as_ref());
-    let joined = members.filter(|member| member.stage == Stage::Joined);
-    joined.map(|member| member.name.as_str()).collect()
+/// The member of a cluster that was the last to start, if it has just done so.
+pub(super) fn returning(cluster: &Overview) -> Option<&Member> {
+    let reports = cluster.reports().map(|(_, report)| report);
+    let youngest = reports.min_by_key(|report| report.uptime_seconds)?;
+    let member = youngest.member.as_ref()?;
+    (has_just_started(youngest) && member.stage == Stage::Joined).then_some(member)
 }
 
 /// The member that was asked.

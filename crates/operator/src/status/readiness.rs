@@ -84,12 +84,14 @@ pub(crate) fn endless_refills(cluster: &Overview) -> Vec<String> {
 pub(crate) fn safe_to_stop(cluster: &Overview) -> Readiness {
     let mut found = problems(cluster);
     found.retain(|problem| !HARMLESS.contains(&problem.code));
-    let returning = returning(cluster).join(", ");
     let mut reasons = Vec::new();
-    if !returning.is_empty() && found.iter().any(|problem| OF_RETURN.contains(&problem.code)) {
+    if let Some(member) = returning(cluster)
+        && found.iter().any(|problem| OF_RETURN.contains(&problem.code))
+    {
         found.retain(|problem| !OF_RETURN.contains(&problem.code));
         reasons.push(format!(
-            "{returning} has just started, and is getting back in sync. That is normal, and needs no action."
+            "{} has just started, and is getting back in sync. That is normal, and needs no action.",
+            member.name
         ));
     }
     reasons.extend(

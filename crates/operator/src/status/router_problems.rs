@@ -208,7 +208,7 @@ fn of_pending_deletes(cluster: &Overview, report: &Report, silent: &BTreeSet<&st
         }
         if pending.closed && report.unready.is_none() && !report.change.withheld.contains(&pending.server) {
             let server = &pending.server;
-            let cure = match members::returning(cluster).is_empty() {
+            let cure = match members::returning(cluster).is_none() {
                 true => format!(
                     "If this lasts, check that all routers run, and that they reach the server and the coordinator. If a router is gone for good or has lost its --state directory, restart the server empty. Then send {{\"server\": \"{server}\"}} to POST /invalidations/discard."
                 ),

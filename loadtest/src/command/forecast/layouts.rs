@@ -1,6 +1,6 @@
 //! The answer of `forecast` for members and for replicas: one table with a row for each other layout.
 
-use admin_api::forecast::{Change, Pool};
+use admin_api::forecast::{self as api, Change, Pool};
 use serde_json::json;
 
 use super::change::Planned;
@@ -8,14 +8,14 @@ use super::evidence::Evidence;
 use super::words::{self, NoForecast, for_each, paragraph, resized};
 use crate::command::progress;
 use crate::forecast::{Fleet, Member, Model};
-use crate::number::{bytes, percent, whole};
+use crate::number::{bytes, percent, percent_range, whole};
 use crate::report::change::Usual;
 use crate::report::survival::time;
 use crate::table;
 
 /// A store cannot be simulated with less memory.
 const SERVER_BYTES_MIN: f64 = (1 << 20) as f64;
-/// Until then, a server's sample includes its first fill.
+/// Until then, the sampled requests include a server's first fill.
 const YOUNG_SECONDS: u64 = 600;
 
 /// A row of the table. [`Change::Other`] is the memory that the user has asked for.
@@ -23,6 +23,8 @@ const YOUNG_SECONDS: u64 = 600;
 struct Row {
     change: Change,
     hit_rate: f64,
+    /// Only a running cluster gives a range.
+    range: Option<[f64; 2]>,
     is_extrapolated: bool,
 }
 
@@ -58,8 +60,8 @@ fn counted(number: usize, noun: &str) -> String {
 fn unsettled(pool: &Pool) -> Option<String> {
     match pool.uptime_seconds.filter(|seconds| *seconds < YOUNG_SECONDS) {
         Some(seconds) => Some(format!(
-            "A server has run for only {}, and counts older keys as new, so the rows can be far off. Ask again when \
-             the hit rate is steady.",
+            "A server has run for only {}, so the sample is short and may include the first fill. Ask again when the \
+             hit rate is steady.",
             time(seconds as f64)
         )),
         None => (pool.evictions_per_second <= 0.0).then(|| {
@@ -69,27 +71,20 @@ fn unsettled(pool: &Pool) -> Option<String> {
 }
 
 impl Layouts {
-    /// Takes the rows that a running cluster has estimated, with the model of its dashboard.
+    /// Takes the rows that a running cluster has simulated, as for its dashboard.
     pub(super) fn of_cluster(pool: &Pool, planned: Option<&Planned>) -> Result<Self, String> {
-        let row = |change, hit_rate| Row {
-            change,
-            hit_rate,
+        let row = |row: &api::Row| Row {
+            change: row.change,
+            hit_rate: row.hit_rate,
+            range: row.range,
             is_extrapolated: false,
         };
         let known = pool.rows.iter().filter(|one| one.change != Change::Other);
-        let (mut rows, asked) = (
-            Vec::from_iter(known.map(|one| row(one.change, one.hit_rate))),
-            planned.map(asked),
-        );
+        let mut rows = Vec::from_iter(known.map(row));
+        let asked = planned.map(asked);
         if let Some((Change::Other, factor)) = asked {
-            let mut around = pool.by_memory.windows(2).map(|pair| (pair[0], pair[1]));
-            let ((less, low), (more, high)) = around
-                .find(|(less, more)| (less.0..=more.0).contains(&factor))
-                .ok_or("the servers' samples reach from an eighth of their memory to four times as much")?;
-            rows.push(row(
-                Change::Other,
-                low + (high - low) * (factor - less) / (more - less),
-            ));
+            let reach = "the forecast reaches from an eighth of the memory to four times as much";
+            rows.push(row(&pool.with_memory(factor).ok_or(reach)?));
         }
         Ok(Self {
             usual: Usual {
@@ -146,6 +141,7 @@ impl Layouts {
             };
             hit_rate.map(|hit_rate| Row {
                 change: *change,
+                range: None,
                 hit_rate,
                 is_extrapolated: model.guess(model.room(members, *replicas)).is_some(),
             })
@@ -211,7 +207,7 @@ impl Layouts {
     /// `database` is the reads that it can take in a second.
     pub(super) fn text(&self, database: Option<f64>) -> String {
         let mut rows = vec![
-            ["", "hit rate", "database reads a second"]
+            ["", "hit rate", "range", "database reads a second"]
                 .map(str::to_owned)
                 .to_vec(),
         ];
@@ -236,6 +232,10 @@ impl Layouts {
                         percent(Some(row.hit_rate))
                     )
                 ),
+                match row.range {
+                    Some(range) if row.change != Change::Now => percent_range(range),
+                    _ => String::new(),
+                },
                 format!(
                     "{:>width$}  {:6}{}",
                     whole(reads(row)),
@@ -244,6 +244,9 @@ impl Layouts {
                 ),
             ]
         }));
+        if self.rows.iter().all(|row| row.range.is_none()) {
+            rows.iter_mut().for_each(|cells| drop(cells.remove(2)));
+        }
         let cluster = format!(
             "The cluster has {} of {} and {}. Its clients read {} keys a second.",
             counted(self.machines, "machine"),
@@ -261,7 +264,7 @@ impl Layouts {
     }
 
     pub(super) fn json(&self) -> String {
-        let row = |row: &Row| json!({"change": row.change, "hit_rate": row.hit_rate, "database_reads": self.usual.misses(row.hit_rate)});
+        let row = |row: &Row| json!({"change": row.change, "hit_rate": row.hit_rate, "range": row.range, "database_reads": self.usual.misses(row.hit_rate)});
         let document = json!({
             "machines": self.machines,
             "copies": self.replicas,

@@ -5,7 +5,7 @@ use super::calculation::{Calculation, servers};
 use super::memory::bytes;
 use super::{WIDTH, lines};
 use crate::model::limits::Steps;
-use crate::number::{percent, short_count};
+use crate::number::{percent, short_count, whole};
 use crate::report::survival::{reads, share, time};
 use crate::report::table::wrapped;
 
@@ -21,6 +21,12 @@ pub(super) fn verdict(calculation: &Calculation<'_>) -> String {
         table,
         ..
     } = calculation;
+    if let Some(counted) = args.too_few_reads {
+        return format!(
+            "There is no verdict, because the cluster has counted only {} reads. Ask again at your busiest time.",
+            whole(counted)
+        );
+    }
     let after = |lost: f64| site.hit_rate * memory.kept.min(1.0 - lost);
     let is_too_much = |hit_rate: f64| table.spare(hit_rate).is_some_and(|spare| spare < 0.0);
     let load = |hit_rate: f64| {
@@ -128,7 +134,8 @@ fn decisions(calculation: &Calculation<'_>) -> Vec<(&'static str, String)> {
         table,
         ..
     } = calculation;
-    let (is_resize, has_steps) = (args.from != args.to, table.spare(site.hit_rate) >= Some(0.0));
+    let is_resize = args.from != args.to;
+    let has_steps = table.spare(site.hit_rate) >= Some(0.0) && args.too_few_reads.is_none();
     let (size, seconds, ..) = calculation.migration();
     let one_replica = "--copies 2 covers a restart, and needs twice the memory".to_owned();
     let counted = format!(

@@ -105,6 +105,7 @@ impl<'a> Calculation<'a> {
                 args.dashboard.database,
             ),
         };
+        calculation.memory.take_forecast(args.predicted.lasting);
         if from != to {
             calculation.add_change(&names);
         }
@@ -135,12 +136,21 @@ impl<'a> Calculation<'a> {
         self.with_last_replicas(lost, some, from.max(to))
     }
 
+    /// The share of the hits whose only replica is on one of `all` full servers.
+    fn lost_with_last_replicas(&self, all: u64) -> f64 {
+        match self.args.predicted.lost_with_server {
+            // Fewer servers are fuller than those of the forecast.
+            Some(lost) if all >= self.args.from => lost,
+            _ => self.site.lost_with_last_replicas(self.replicas, all),
+        }
+    }
+
     /// Adds the hits of keys that have only one replica left, on `some` of `all` servers.
     fn with_last_replicas(&self, lost: f64, some: u64, all: u64) -> f64 {
         if self.replicas == 1 || !self.memory.is_full {
             return lost;
         }
-        let last = some as f64 * self.site.lost_with_last_replicas(self.replicas, all);
+        let last = some as f64 * self.lost_with_last_replicas(all);
         let share = some as f64 / all as f64;
         let without_replicas = self.site.lost_hits(share, some, self.args.from);
         (lost + last).min(without_replicas.max(lost)).min(1.0)
@@ -273,6 +283,7 @@ impl<'a> Calculation<'a> {
         advice.extend(self.order_advice());
         advice.extend(self.replica_advice());
         match self.table.spare(self.site.hit_rate) {
+            _ if self.args.too_few_reads.is_some() => {}
             None => advice
                 .push("For safe steps, add --database with the reads a second that it can take.".to_owned()),
             Some(..0.0) => advice.push(
@@ -330,8 +341,11 @@ impl<'a> Calculation<'a> {
     /// What the replicas need, and what a stopped machine costs if servers evict. `None` without replicas.
     pub(super) fn replica_advice(&self) -> Option<String> {
         let (need, site) = (self.memory.replicas.as_ref()?, &self.site);
-        let more =
-            reads(site.lost_with_last_replicas(self.replicas, self.args.from) * site.hit_rate * site.reads);
+        let lost = match self.memory.is_full {
+            true => self.lost_with_last_replicas(self.args.from),
+            false => site.lost_with_last_replicas(self.replicas, self.args.from),
+        };
+        let more = reads(lost * site.hit_rate * site.reads);
         Some(match self.memory.is_full {
             true => format!(
                 "{need} They evict replicas, so a stopped machine costs up to {more} more reads a second."

@@ -82,6 +82,14 @@ impl DashboardArgs {
         }
     }
 
+    /// Whether the user has given a number on which the cluster's forecast depends.
+    pub(super) fn describes_items(&self) -> bool {
+        [self.items, self.hit_rate, self.evictions]
+            .iter()
+            .any(Option::is_some)
+            || self.bytes.or(self.value_size).is_some()
+    }
+
     /// Takes the numbers that the user has not given from a running cluster, which is to have `copies` replicas.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bytes")]
     pub(super) fn complete(&mut self, pool: &Pool, replicas: u64) {

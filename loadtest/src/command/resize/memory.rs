@@ -1,11 +1,13 @@
 //! Whether a site's items fit into its servers during and after a change, and what that does to its hit rate for good.
 
+use admin_api::forecast::Row;
+
 use super::ResizeArgs;
 use super::dashboard::KEY_LEN;
 use crate::model::item::item_bytes;
 use crate::model::limits::Dashboard;
 use crate::model::movement::Movement;
-use crate::number::{self, whole};
+use crate::number::{self, percent, percent_range, whole};
 use crate::report::survival::share;
 
 /// Servers whose items take the first share of their memory evict none. From the second on, any miss may be an eviction.
@@ -125,6 +127,24 @@ impl Memory {
             );
         }
         self.replicas = Some(text);
+    }
+
+    /// Replaces the limits of the lasting hit rate by the forecast of a running cluster.
+    pub(super) fn take_forecast(&mut self, lasting: Option<Row>) {
+        let Some(Row {
+            hit_rate,
+            range: Some(range),
+            ..
+        }) = lasting
+        else {
+            return;
+        };
+        self.lasting_hit_rate = range;
+        self.gain = Some(format!(
+            "Once the cache has settled, about {} of the reads hit ({}).",
+            percent(Some(hit_rate)),
+            percent_range(range)
+        ));
     }
 
     /// `hash` names the hash that causes the movement.

@@ -6,6 +6,7 @@ mod dashboard;
 mod measured;
 mod memory;
 mod plan;
+mod predicted;
 mod same_servers;
 mod site;
 mod way;
@@ -20,6 +21,7 @@ use self::calculation::Calculation;
 use self::dashboard::DashboardArgs;
 use self::measured::{Measured, Planned};
 use self::plan::{Plan, is_installed};
+use self::predicted::Predicted;
 use self::site::Site;
 use self::way::Way;
 use super::refuse;
@@ -78,6 +80,12 @@ pub(crate) struct ResizeArgs {
     dashboard: DashboardArgs,
     #[command(flatten)]
     running: RunningArgs,
+    /// The cluster's forecast, unless the user's numbers describe another cluster.
+    #[arg(skip)]
+    predicted: Predicted,
+    /// The reads on which the cluster's hit rate rests, if they are too few for a verdict.
+    #[arg(skip)]
+    too_few_reads: Option<f64>,
 }
 
 impl ResizeArgs {
@@ -104,8 +112,17 @@ impl ResizeArgs {
                 self.from
             )));
         }
-        self.memory.get_or_insert(Bytes(pool.memory_bytes));
+        let memory = *self.memory.get_or_insert(Bytes(pool.memory_bytes));
         let replicas = *self.copies.get_or_insert(pool.copies as u64);
+        if memory.0 == pool.memory_bytes
+            && replicas == pool.copies as u64
+            && !self.dashboard.describes_items()
+        {
+            self.predicted = Predicted::of(&pool, self.to);
+        }
+        if self.dashboard.hit_rate.is_none() {
+            self.too_few_reads = predicted::too_few_reads(&pool);
+        }
         self.dashboard.complete(&pool, replicas);
         // An example would start servers beside those that run, on what is probably a production machine.
         self.dashboard.no_run |= !self.dry_run;

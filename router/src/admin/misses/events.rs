@@ -88,6 +88,8 @@ pub(in crate::admin) const STARTED: &str = "was started";
 pub(super) const RESTARTED_EMPTY: &str = "restarted empty";
 pub(super) const RESTARTED_WITH_ITEMS: &str = "restarted with its items";
 pub(super) const WAS_EMPTIED: &str = "was emptied";
+/// What stands between the names of a new coordinator and the former one.
+pub(super) const TOOK_OVER: &str = "took over as coordinator from";
 
 #[derive(Default)]
 struct Events(Vec<Event>);
@@ -119,7 +121,7 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
     if let (Some(former), Some(new)) = (&before.coordinator, &now.coordinator)
         && former != new
     {
-        let text = format!("{new} took over as coordinator from {former}");
+        let text = format!("{new} {TOOK_OVER} {former}");
         events.add(Tone::Plain, text, Cause::None);
     }
     if now.config != before.config {

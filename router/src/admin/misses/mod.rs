@@ -12,7 +12,7 @@ pub(super) mod events;
 mod judge;
 mod losses;
 pub(super) mod past;
-mod places;
+pub(super) mod places;
 mod planned;
 pub(super) mod poll;
 mod prices;
@@ -282,7 +282,8 @@ impl<'e> Explainer<'e> {
     fn inherit_outages(&mut self, servers: &[Arc<Server>]) {
         for outage in std::mem::take(&mut self.past.outages) {
             self.mark(servers, |losses, scene| losses.inherit(scene, &outage));
-            self.prices.set_usual(outage.mark, self.past.usual_share.unwrap_or(0.0));
+            self.prices
+                .set_usual(outage.mark, self.past.usual_share.unwrap_or(0.0));
             let until = outage.ended_unix.unwrap_or_else(|| clock::unix().as_secs());
             let seconds = u32::try_from(until.saturating_sub(outage.began_unix)).unwrap_or(u32::MAX);
             self.earlier_seconds.insert(outage.mark, seconds);
@@ -394,7 +395,8 @@ impl<'e> Explainer<'e> {
                 losses.of_servers(scene, &reports, visits.len())
             });
             for loss in self.losses.all.iter().filter(|loss| loss.is_inherited) {
-                self.prices.set_usual(loss.mark, self.past.usual_share.unwrap_or(0.0));
+                self.prices
+                    .set_usual(loss.mark, self.past.usual_share.unwrap_or(0.0));
             }
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn owners<'r>(ring: &'r KeyRing, key: &[u8]) -> impl Iterator<Item = 
 
 /// Where a get looks for its key first.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Place {
+pub(in crate::admin) struct Place {
     /// Empty if the get reaches no server.
     pub pool: String,
     /// The key as the servers get it.
@@ -36,7 +36,7 @@ pub(super) struct Place {
 }
 
 /// Returns a function that finds the place of a client's key under `config`.
-pub(super) fn finder(config: &Config) -> impl FnMut(&[u8]) -> Place {
+pub(in crate::admin) fn finder(config: &Config) -> impl FnMut(&[u8]) -> Place {
     let mut routes: Option<Handle> = None;
     let only = match &config.pools[..] {
         [only] if !config.key_changes.has_rewrite() => only.ring().map(|ring| (&only.pool.name, ring)),

@@ -10,7 +10,7 @@ use admin_api::build;
 use admin_api::misses::{Event, EventKind, Price};
 
 use super::events::{
-    BACK, BLIP, DOWN, RESTARTED_EMPTY, RESTARTED_WITH_ITEMS, STARTED, STOPPED, UP, WAS_EMPTIED,
+    BACK, BLIP, DOWN, RESTARTED_EMPTY, RESTARTED_WITH_ITEMS, STARTED, STOPPED, TOOK_OVER, UP, WAS_EMPTIED,
 };
 
 /// All routers have noticed a server's return within this many seconds of the first one.
@@ -75,8 +75,23 @@ fn add_price(sum: &mut Event, step: Event) {
     }
 }
 
+/// A coordinator hands its role over as it stops. That is a step too, which can be noticed before the stop.
+fn drop_handovers(events: &mut Vec<Event>) {
+    let stops = events.iter().filter_map(|event| {
+        let ending = format!(" {TOOK_OVER} {}", stopped_server(event)?);
+        Some((ending, event.at))
+    });
+    let stops = Vec::from_iter(stops);
+    events.retain(|event| {
+        let is_cause = |(ending, at): &(String, u64)| {
+            event.text.ends_with(ending) && event.at.abs_diff(*at) <= RETURN_SECONDS
+        };
+        !stops.iter().any(is_cause)
+    });
+}
+
 /// `events` are in the order of their times.
-pub(super) fn fold(events: Vec<Event>) -> Vec<Event> {
+pub(super) fn fold(mut events: Vec<Event>) -> Vec<Event> {
     const STEPS: [&str; 9] = [
         STOPPED,
         DOWN,
@@ -88,6 +103,7 @@ pub(super) fn fold(events: Vec<Event>) -> Vec<Event> {
         RESTARTED_WITH_ITEMS,
         WAS_EMPTIED,
     ];
+    drop_handovers(&mut events);
     let mut folded: Vec<Event> = Vec::new();
     let mut open: Vec<Restart> = Vec::new();
     for event in events {
@@ -142,6 +158,7 @@ mod tests {
     #[test]
     fn an_orderly_restart_is_one_event_with_the_cost_of_all_its_steps() {
         let steps = [
+            (99, "c took over as coordinator from b", 0),
             (100, "b was stopped", 5),
             (101, "b is down", 1),
             (150, "c joined", 0),
@@ -149,7 +166,7 @@ mod tests {
             (400, "b restarted empty", 20),
             (402, "b is back", 0),
         ];
-        check(&steps[..2], &[("b was stopped", 6)]);
+        check(&steps[..3], &[("b was stopped", 6)]);
         check(&steps, &[("b restarted empty", 26), ("c joined", 0)]);
     }
 

@@ -2,7 +2,8 @@
 //! members and for replicas. Routers and servers are asked only while somebody looks.
 
 mod keys;
-mod model;
+pub(super) mod logs;
+pub(super) mod prediction;
 
 use std::collections::HashMap;
 use std::io;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::build;
-use admin_api::forecast::{self as api, Change};
+use admin_api::forecast as api;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -23,7 +24,7 @@ use servers::server::Server;
 use service::admin::pages;
 use tokio::time::timeout;
 
-use self::model::Model;
+use self::prediction::{Prediction, Servers};
 use super::Admin;
 use super::forecast::{self, Answer, Keys};
 use super::misses::events::is_down;
@@ -38,8 +39,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const AGES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(20));
 /// A server counts as full if its items take this share of its memory.
 const FULL: f64 = 0.9;
-/// The multiples of the memory for which `by_memory` has a hit rate.
-const MEMORIES: [f64; 12] = [0.125, 0.25, 0.375, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 2.0, 3.0, 4.0];
 
 /// What a server has answered.
 struct Visited {
@@ -91,8 +90,8 @@ fn replicas(view: &PoolView) -> usize {
 }
 
 /// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
-fn is_modelled(admin: &Admin, view: &PoolView) -> bool {
-    replicas(view) > 1 || admin.member.is_some()
+fn is_modelled(shared: &Shared, view: &PoolView) -> bool {
+    replicas(view) > 1 || shared.settings.member.is_some()
 }
 
 /// Adds up the reads of all routers. One that has left the cluster has no clients.
@@ -131,34 +130,44 @@ impl Evidence {
         }
     }
 
-    fn model(&self, view: &PoolView) -> Result<Model, String> {
-        let samples = self.servers.iter().zip(&view.pool.servers).map(|(visited, server)| {
-            let name = &server.name;
-            match &visited.answer {
-                Answer::Estimate(estimate) if !estimate.lately.of_lru.0.is_empty() => Ok(&estimate.lately),
-                Answer::Unknown => Err(format!("the server {name} is no cache-node, and samples no keys")),
-                _ if visited.stats.contains_key("hearth_member") || visited.stats.contains_key("hearth_admin_address") => {
-                    Err(format!("the server {name} has seen too few reads. Ask again after a minute of usual traffic"))
-                }
-                _ => Err(format!("the server {name} samples no keys. Upgrade it, or start a cache-node with --admin")),
-            }
-        });
-        let samples = samples.collect::<Result<Vec<_>, _>>()?;
-        Ok(Model::new(replicas(view), &self.reads, &samples))
+    /// Puts the hit rates of other layouts into `pool`.
+    async fn predict(
+        &self,
+        admin: &Admin,
+        recorder: &Recorder,
+        view: &PoolView,
+        pool: &mut api::Pool,
+    ) -> Result<(), String> {
+        let mut servers = self.servers.iter().zip(&view.pool.servers);
+        if let Some((_, server)) = servers.find(|(visited, _)| visited.answer == Answer::Unknown) {
+            return Err(format!(
+                "the server {} is no cache-node, and evicts by other rules",
+                server.name
+            ));
+        }
+        let servers = Servers::new(admin, &self.servers, replicas(view));
+        let prediction = Prediction::of(admin, recorder, &view.pool.name, servers).await?;
+        prediction.anchor(&self.reads, pool);
+        Ok(())
     }
 
-    /// The field `memory` of a pool in `GET /status`.
-    fn for_dashboard(&self, view: &PoolView) -> Value {
-        let answer = |server: &Visited| (server.number("limit_maxbytes"), server.answer.clone());
-        let mut memory = forecast::of_pool(&Vec::from_iter(self.servers.iter().map(answer)), Keys::of(view));
-        match self.model(view) {
-            Ok(model) => {
-                forecast::for_clients(&mut memory, self.reads.gets(), |factor| model.with_memory(factor))
-            }
-            Err(why) => {
-                memory = json!({"missing": memory["missing"].as_str().unwrap_or("not_yet"), "why": why})
-            }
+    /// The field `memory` of a pool in `GET /status`. The servers' own samples give its prefixes.
+    async fn for_dashboard(&self, admin: &Admin, recorder: &Recorder, view: &PoolView) -> Value {
+        let answers = self.servers.iter().map(|server| {
+            let answer = match &server.answer {
+                Answer::NotYet => Answer::Estimate(forecast::Estimate::default()),
+                answer => answer.clone(),
+            };
+            (server.number("limit_maxbytes"), answer)
+        });
+        let mut memory = forecast::of_pool(&Vec::from_iter(answers), Keys::of(view));
+        let mut pool = api::Pool::default();
+        if let Err(why) = self.predict(admin, recorder, view, &mut pool).await {
+            return json!({"missing": memory["missing"].as_str().unwrap_or("not_yet"), "why": why});
         }
+        forecast::for_clients(&mut memory, self.reads.gets(), |factor| {
+            pool.with_memory(factor).unwrap_or_default()
+        });
         memory
     }
 
@@ -187,6 +196,7 @@ impl Evidence {
         pool.evictions_per_second = evictions.sum::<f64>() / pool.copies as f64;
         (pool.memory_bytes, pool.item_bytes) = (limits.min().unwrap_or(0), sum("bytes"));
         (pool.reads_per_second, pool.hit_rate) = (self.reads.gets(), self.reads.hit_rate());
+        pool.counted_reads = Some(self.reads.counted);
         pool.busiest = self.reads.busiest();
         pool.uptime_seconds = self.servers.iter().map(|server| server.number("uptime")).min();
         let keys_per_item = match pool.copies > 1 && sum("evictions") > 0 {
@@ -194,23 +204,10 @@ impl Evidence {
             false => None,
         };
         pool.items = (sum("curr_items") as f64 * keys_per_item.unwrap_or(1.0 / pool.copies as f64)).round();
-        let model = match is_modelled(admin, view) && view.topology.is_some() {
-            true => self.model(view),
-            false => Err("it is no sharded pool of members or with replicas".to_owned()),
+        pool.no_rows = match is_modelled(&admin.shared, view) && view.topology.is_some() {
+            true => self.predict(admin, recorder, view, pool).await.err(),
+            false => Some("it is no sharded pool of members or with replicas".to_owned()),
         };
-        match model {
-            Ok(model) => {
-                let row = |change| {
-                    Some(build!(api::Row {
-                        change,
-                        hit_rate: model.after(change)?
-                    }))
-                };
-                pool.rows = Change::ALL.into_iter().filter_map(row).collect();
-                pool.by_memory = MEMORIES.map(|factor| (factor, model.with_memory(factor))).into();
-            }
-            Err(why) => pool.no_rows = Some(why),
-        }
     }
 }
 
@@ -267,9 +264,15 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
         all_reads(&admin, &recorder).await,
     );
     let mut shown = HashMap::new();
-    for view in config.pools.iter().filter(|view| is_modelled(&admin, view)) {
-        let evidence = Evidence::of(&admin.shared, view, &reads).await;
-        let memory = evidence.map_or_else(|why| missing(&why), |evidence| evidence.for_dashboard(view));
+    for view in config
+        .pools
+        .iter()
+        .filter(|view| is_modelled(&admin.shared, view))
+    {
+        let memory = match Evidence::of(&admin.shared, view, &reads).await {
+            Ok(evidence) => evidence.for_dashboard(&admin, &recorder, view).await,
+            Err(why) => missing(&why),
+        };
         shown.insert(view.pool.name.clone(), memory);
     }
     *outlook.shown.lock() = Some((clock::now(), shown));
@@ -278,7 +281,11 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
 /// Replaces the servers' own estimate in the pools of `GET /status`, where that is not the one of the clients.
 pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools: &mut Value) {
     let (config, outlook) = (admin.shared.config.load_full(), &recorder.outlook);
-    for view in config.pools.iter().filter(|view| is_modelled(admin, view)) {
+    for view in config
+        .pools
+        .iter()
+        .filter(|view| is_modelled(&admin.shared, view))
+    {
         let mut pools = pools.as_array_mut().into_iter().flatten();
         // Stock memcached has no sample.
         let pool =

@@ -179,7 +179,7 @@ const memoryOf = ({ name, memory, servers }) => {
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
   card.appendChild(make("div", null, "scroll")).append(memoryTable(memory, memory.limit_bytes));
-  card.append(make("p", memory.is_of_clients ? "“Now” is what all clients have counted. The rest is an estimate from the last minutes, usually right within 3 points. “hearth forecast” adds other machines and replicas." : MEMORY_NOTE, "dim"));
+  card.append(make("p", memory.is_of_clients ? "“Now” is what all clients have counted. The rest is simulated with a sample of their requests. “hearth forecast” adds other machines and replicas." : MEMORY_NOTE, "dim"));
   return card;
 };
 

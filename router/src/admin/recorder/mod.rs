@@ -129,11 +129,7 @@ impl Recorder {
             .map(|outage| (outage.server.clone(), outage.began_unix))
             .collect();
         let name = machine(shared).unwrap_or_else(|| "The router".to_owned());
-        history.mark(
-            clock::unix().as_secs(),
-            Tone::Plain,
-            format!("{name} {STARTED}"),
-        );
+        history.mark(clock::unix().as_secs(), Tone::Plain, format!("{name} {STARTED}"));
         let recorder = Arc::new(Self {
             directory,
             history: Mutex::new(history),
@@ -266,7 +262,9 @@ impl Drop for SavedAtEnd {
         let Self(recorder, shared) = self;
         if let Some(server) = super::stops::own_server(shared) {
             let text = format!("{server} {STOPPED}");
-            recorder.history().mark(clock::unix().as_secs(), Tone::Plain, text);
+            recorder
+                .history()
+                .mark(clock::unix().as_secs(), Tone::Plain, text);
         }
         recorder.save();
     }
@@ -283,6 +281,7 @@ async fn record(saved: SavedAtEnd) {
             recorder.outlook.take_reading(shared);
             shared.registry.by_prefix.lock().learn();
         }
+        recorder.outlook.logs.lock().update(shared, recorder);
         let mark = recorder.history.lock().mark_ids().last();
         let pause = match mark == saved_mark {
             false => EVENT_SAVE_SECONDS,

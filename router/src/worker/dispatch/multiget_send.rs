@@ -242,6 +242,9 @@ pub(super) fn ask(
                 core.sessions
                     .sample(ReplyTo::Key { id, key: number }, op, bytes, 0);
             }
+            if core.sessions.is_tapped(bytes) {
+                (core.sessions).tap(ReplyTo::Key { id, key: number }, &one_key(get, key), bytes);
+            }
             if get.touch.is_some() || !core.sessions.tally.follower.lets_get_pass() {
                 let to = ReplyTo::Key { id, key: number };
                 core.sessions.look_at(to, &one_key(get, key), bytes, core.now);

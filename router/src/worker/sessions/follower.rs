@@ -28,6 +28,8 @@ pub(crate) enum Followed {
     Get(Get),
     /// The note of an `add`, which holds if the server stores it.
     Add(KeyHash, Note),
+    /// A get of a key that is sampled for forecasts.
+    Tapped,
 }
 
 /// What a client has got for a followed request.
@@ -110,6 +112,11 @@ impl Follower {
             credit: ALL_BURST,
             credited: Tick::START,
         }
+    }
+
+    #[inline(always)]
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
     }
 
     /// `None` unless the router has an admin address, where the reasons are shown.
@@ -287,7 +294,7 @@ impl Follower {
                     is_unanswered,
                 });
             }
-            (Followed::Add(..), _) | (Followed::Get(_), Outcome::Other) => {}
+            (Followed::Add(..) | Followed::Tapped, _) | (Followed::Get(_), Outcome::Other) => {}
         }
     }
 

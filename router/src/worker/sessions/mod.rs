@@ -19,6 +19,7 @@ pub(crate) mod replies;
 pub(crate) mod reservations;
 pub(crate) mod samples;
 pub(crate) mod session;
+mod tap;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -161,8 +162,24 @@ impl Sessions {
     /// Notes a client's request for the reasons of misses. Call it before the request is routed.
     #[inline(always)]
     pub(crate) fn follow(&mut self, to: ReplyTo, request: &KeyRequest<'_>, key: &[u8], now: Micros) {
+        if self.is_tapped(key) {
+            self.tap(to, request, key);
+        }
         if !self.tally.follower.lets_pass(request, key, now) {
             self.look_at(to, request, key, now);
+        }
+    }
+
+    /// Whether forecasts need all requests for `key`.
+    #[inline(always)]
+    pub(crate) fn is_tapped(&self, key: &[u8]) -> bool {
+        self.tally.follower.registry().tap.wants(key)
+    }
+
+    #[cold]
+    pub(crate) fn tap(&mut self, to: ReplyTo, request: &KeyRequest<'_>, key: &[u8]) {
+        if tap::request(self.tally.follower.registry(), request, key) {
+            self.await_reply(to, key, Some(Followed::Tapped));
         }
     }
 

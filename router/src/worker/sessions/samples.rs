@@ -5,9 +5,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use servers::server::FailureReply;
 
-use super::follower::{Follower, Outcome};
+use super::follower::{Followed, Follower, Outcome};
 use super::multiget_reply::Multiget;
 use super::session::{Client, Sample};
+use super::tap;
 use crate::counters::hot_keys::TopKeys;
 use crate::counters::prefixes::{Prefixes, Sampled};
 use crate::wire::reply::{Kind, ReplyRef};
@@ -66,15 +67,15 @@ impl Tally {
         {
             if let Some(followed) = followed {
                 let outcome = self.outcome(got, place, &key);
-                self.follower.replied(followed, key, outcome);
+                if matches!(followed, Followed::Tapped) {
+                    let bytes = reply_bytes(got, place, &key);
+                    tap::replied(self.follower.registry(), key, outcome, bytes);
+                } else {
+                    self.follower.replied(followed, key, outcome);
+                }
                 continue;
             }
-            let bytes = match (got, place) {
-                (Got::Values(reply), None) => reply.len(),
-                (Got::Values(reply), Some(_)) => block_len(reply, &key),
-                (Got::Gathered(all), Some(place)) if !all.failed() => all.block_len(place),
-                _ => 0,
-            };
+            let bytes = reply_bytes(got, place, &key);
             let sampled = if bytes > 0 {
                 Sampled::Hit { bytes }
             } else {
@@ -107,6 +108,16 @@ impl Tally {
         if let Sampled::Hit { bytes } | Sampled::Write { bytes } = sampled {
             self.keys.lock().note_size(key, bytes);
         }
+    }
+}
+
+/// The length of the reply to the get of `key`, or 0 if it has no value. `place` is that of the key in its multiget.
+fn reply_bytes(got: Got<'_>, place: Option<u32>, key: &[u8]) -> usize {
+    match (got, place) {
+        (Got::Values(reply), None) => reply.len(),
+        (Got::Values(reply), Some(_)) => block_len(reply, key),
+        (Got::Gathered(all), Some(place)) if !all.failed() => all.block_len(place),
+        _ => 0,
     }
 }
 

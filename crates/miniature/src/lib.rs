@@ -1,0 +1,46 @@
+//! Predicts how a pool's hit rate would change with other memory, machines or replicas, by miniature simulation
+//! (Waldspurger and others, USENIX ATC 2017). Keys are sampled by their hash, and their requests are replayed on servers
+//! whose memory is scaled down by the same factor. Those servers store sizes only, and evict by the real policy.
+//!
+//! ```text
+//! each router   requests ─▶ Log ─▶ Excerpt ─┐
+//! the one that is asked                     └─▶ Trace ─▶ Cluster of Servers, once for each layout ─▶ Shift
+//! ```
+//!
+//! A sample cannot give the hit rate itself, because a hot key is either in it or not. Hot keys hit in any layout, so
+//! a replay yields only the difference from the present layout, and the caller adds that to the counted hit rate.
+//!
+//! This crate does no I/O and reads no clock.
+
+mod cluster;
+mod log;
+mod replay;
+mod request;
+mod server;
+mod trace;
+
+/// Items for Hearth's own programs. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster::Layout;
+    pub use crate::log::{Log, level_for};
+    pub use crate::replay::{Present, Replay, Shift};
+    pub use crate::request::{Excerpt, Kind, Request};
+    pub use crate::server::INDEX_BYTES;
+}
+
+/// The finalizer of SplitMix64. A replay draws its random numbers from this, so that it can be repeated.
+const fn mix(number: u64) -> u64 {
+    let number = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let number = (number ^ (number >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    number ^ (number >> 31)
+}
+
+/// Whether the draw of `number` falls within `share` of all draws.
+fn is_drawn(number: u64, share: f64) -> bool {
+    (mix(number) as f64) < share * u64::MAX as f64
+}
+
+#[cfg(test)]
+mod tests;

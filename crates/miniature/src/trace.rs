@@ -1,0 +1,145 @@
+//! Merges the requests of all routers into steps that can be replayed in any layout.
+//!
+//! The requests depend on the present layout: a client stores a key because its get has missed. Such a store becomes
+//! part of its get, and the replay makes it wherever the get misses.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+
+use crate::request::{Excerpt, Kind, Request, thin_out};
+
+/// The most keys of a trace. Older requests are left out, which limits the memory of a replay.
+const KEYS_MAX: usize = 24_000;
+/// A store that follows a miss of its key within this time fills the cache.
+const FILL_MILLIS: u32 = 10_000;
+
+/// One request. Keys are numbered from 0.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Step {
+    pub key: u32,
+    pub kind: Kind,
+    /// Whether this is the key's first step, so that its past is unknown.
+    pub is_first: bool,
+    pub seconds: u32,
+    /// The item that a store writes, or that the client writes if this get misses. 0 bytes mean that it writes none.
+    pub bytes: u32,
+    pub ttl_seconds: u16,
+}
+
+#[derive(Debug)]
+pub(crate) struct Trace {
+    pub level: u32,
+    pub keys: usize,
+    pub steps: Vec<Step>,
+    /// The first step that counts. The earlier ones warm the miniature up.
+    pub measured_from: usize,
+    /// The gets of all keys, sampled or not, from that step on.
+    pub measured_gets: f64,
+}
+
+/// What the steps so far show of a key.
+#[derive(Debug, Clone, Copy, Default)]
+struct Known {
+    number: u32,
+    bytes: u32,
+    ttl_seconds: u16,
+    /// The step and the age of its last get, if that has missed and no store has followed.
+    open_miss: Option<(u32, u32)>,
+}
+
+/// The requests that all excerpts cover, oldest first.
+fn merged(excerpts: Vec<Excerpt>, level: u32) -> Vec<Request> {
+    let reach = excerpts.iter().map(|excerpt| excerpt.reach_millis).min();
+    let mut all = Vec::with_capacity(excerpts.iter().map(|excerpt| excerpt.requests.len()).sum());
+    for Excerpt { mut requests, .. } in excerpts {
+        requests.retain(|request| Some(request.millis) <= reach);
+        let left_over = thin_out(&mut requests, |request| request.is_in(level));
+        if let Some(last) = requests.last_mut() {
+            last.gets = last.gets.saturating_add(left_over);
+        }
+        all.append(&mut requests);
+    }
+    all.sort_by_key(|request| Reverse(request.millis));
+    let mut keys = HashSet::new();
+    let too_many = all
+        .iter()
+        .rposition(|request| keys.insert(request.key) && keys.len() > KEYS_MAX);
+    all.drain(..too_many.map_or(0, |place| place + 1));
+    all
+}
+
+impl Trace {
+    /// The sample is that of the smallest excerpt, or of `level_min`.
+    #[expect(clippy::cast_possible_truncation, reason = "keys and steps are limited")]
+    pub(crate) fn new(excerpts: Vec<Excerpt>, level_min: u32) -> Self {
+        let levels = excerpts.iter().map(|excerpt| u32::from(excerpt.level));
+        let level = levels.fold(level_min, u32::max);
+        let requests = merged(excerpts, level);
+        let oldest = requests.first().map_or(0, |request| request.millis);
+        let half = requests.len() / 2;
+        let mut known: HashMap<u32, Known> = HashMap::new();
+        let mut steps: Vec<Step> = Vec::with_capacity(requests.len());
+        let mut measured_from = 0;
+        for (place, request) in requests.iter().enumerate() {
+            if place == half {
+                measured_from = steps.len();
+            }
+            let number = known.len() as u32;
+            let key = known.entry(request.key).or_insert(Known {
+                number,
+                ..Known::default()
+            });
+            let mut step = Step {
+                key: key.number,
+                kind: request.kind,
+                is_first: key.number == number,
+                seconds: (oldest - request.millis) / 1000,
+                bytes: request.bytes,
+                ttl_seconds: request.ttl_seconds,
+            };
+            let open_miss = key.open_miss.take();
+            match request.kind {
+                Kind::Hit => {
+                    // The size of a store is exact, and that of a hit includes the reply's framing.
+                    if key.bytes == 0 {
+                        key.bytes = request.bytes;
+                    }
+                    step.bytes = key.bytes;
+                    step.ttl_seconds = key.ttl_seconds;
+                }
+                Kind::Miss | Kind::Vanished => {
+                    step.bytes = 0;
+                    key.open_miss = Some((steps.len() as u32, request.millis));
+                }
+                Kind::Store => {
+                    key.bytes = request.bytes;
+                    key.ttl_seconds = request.ttl_seconds;
+                    if let Some((miss, millis)) = open_miss
+                        && millis - request.millis <= FILL_MILLIS
+                    {
+                        let miss = &mut steps[miss as usize];
+                        miss.bytes = request.bytes;
+                        miss.ttl_seconds = request.ttl_seconds;
+                        continue;
+                    }
+                }
+                Kind::Touch | Kind::Delete => {}
+            }
+            steps.push(step);
+        }
+        Self {
+            level,
+            keys: known.len(),
+            steps,
+            measured_from,
+            measured_gets: requests[half..]
+                .iter()
+                .map(|request| f64::from(request.gets))
+                .sum(),
+        }
+    }
+
+    pub(crate) fn measured(&self) -> &[Step] {
+        &self.steps[self.measured_from..]
+    }
+}
