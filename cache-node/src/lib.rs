@@ -29,9 +29,10 @@ mod flash_tier;
 mod forgetting;
 mod log;
 mod miss_reasons;
-mod persist;
 mod reuse;
 mod tls;
+
+mod persist;
 
 mod directories;
 mod watch;

@@ -31,6 +31,7 @@ mod preview;
 mod probe;
 mod reads;
 mod recorder;
+mod request_logs;
 pub(crate) mod stops;
 mod typed;
 mod unkept;
@@ -87,6 +88,7 @@ pub(crate) struct Admin {
     /// Other routers show their keys only to a request with this token.
     pub token: Option<service::admin::Token>,
     pub member: Option<Arc<crate::member::Membership>>,
+    pub predictions: Arc<outlook::prediction::Predictions>,
 }
 
 impl Admin {

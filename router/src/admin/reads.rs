@@ -8,8 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use servers::clock;
 
-use super::outlook::logs::Logs;
-use super::outlook::prediction::Predictions;
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 
@@ -125,9 +123,6 @@ impl Readings {
 #[derive(Debug, Default)]
 pub(super) struct Outlook {
     pub(super) readings: Mutex<Readings>,
-    /// Lock it before the recorder's figures of the servers.
-    pub(super) logs: Mutex<Logs>,
-    pub(super) predictions: Predictions,
     pub(super) shown: Mutex<Option<(Instant, HashMap<String, Value>)>>,
     /// Only one task renews `shown`.
     pub(super) renewing: tokio::sync::Mutex<()>,

@@ -99,6 +99,7 @@ impl Background {
                 listeners: self.listeners,
                 token: self.access.token.clone(),
                 member: member.clone(),
+                predictions: Arc::default(),
             };
             announcer = Some(admin.clone());
             // The coordinator's records have the keys of pending deletes.

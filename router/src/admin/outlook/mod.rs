@@ -2,7 +2,6 @@
 //! members and for replicas. Routers and servers are asked only while somebody looks.
 
 mod keys;
-pub(super) mod logs;
 pub(super) mod prediction;
 
 use std::collections::HashMap;
@@ -31,6 +30,7 @@ use super::misses::events::is_down;
 use super::peers::{ask_all, others, unlisted};
 use super::reads::{ByPool, Reads};
 use super::recorder::Recorder;
+use super::request_logs::{is_modelled, replicas};
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 
@@ -81,17 +81,6 @@ fn down(server: &Server) -> String {
 struct Evidence {
     reads: Reads,
     servers: Vec<Visited>,
-}
-
-/// The replicas of each key.
-fn replicas(view: &PoolView) -> usize {
-    let most = view.pool.servers.len();
-    view.rings.first().map_or(most, |ring| ring.replicas().min(most))
-}
-
-/// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
-fn is_modelled(shared: &Shared, view: &PoolView) -> bool {
-    replicas(view) > 1 || shared.settings.member.is_some()
 }
 
 /// Adds up the reads of all routers. One that has left the cluster has no clients.

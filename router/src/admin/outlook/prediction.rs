@@ -111,7 +111,7 @@ impl Servers {
 
 /// How the hit rate would differ in other layouts.
 #[derive(Debug)]
-pub(in crate::admin) struct Prediction {
+pub(crate) struct Prediction {
     servers: Servers,
     rows: Vec<(Change, Shift)>,
     by_memory: [Shift; MEMORIES.len()],
@@ -129,7 +129,7 @@ impl Prediction {
         pool: &str,
         servers: Servers,
     ) -> Result<Arc<Self>, String> {
-        let mut known = recorder.outlook.predictions.lock().await;
+        let mut known = admin.predictions.lock().await;
         known.retain(|_, prediction| clock::now() < prediction.reused_until);
         if let Some(last) = known.get(pool)
             && last.servers.limits_bytes == servers.limits_bytes
@@ -240,9 +240,7 @@ async fn excerpts(admin: &Admin, recorder: &Recorder, pool: &str) -> Result<Vec<
 }
 
 fn own_excerpt(admin: &Admin, recorder: &Recorder, pool: &str, most: usize) -> Excerpt {
-    let mut logs = recorder.outlook.logs.lock();
-    logs.update(&admin.shared, recorder);
-    logs.excerpt(pool, most)
+    recorder.update_request_logs(&admin.shared).excerpt(pool, most)
 }
 
 #[derive(Debug, Default, Deserialize)]

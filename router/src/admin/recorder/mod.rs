@@ -29,6 +29,7 @@ use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
 use super::overload;
+use super::request_logs::Logs;
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -89,6 +90,8 @@ pub(crate) struct Recorder {
     /// The number of servers that each sharded pool needs.
     needed: Mutex<HashMap<String, Needed>>,
     pub(super) outlook: super::reads::Outlook,
+    /// Lock it before `memory`.
+    request_logs: Mutex<Logs>,
 }
 
 /// The counters of all chart subjects at the previous sample.
@@ -141,6 +144,7 @@ impl Recorder {
             estimates: Mutex::default(),
             needed: Mutex::default(),
             outlook: super::reads::Outlook::default(),
+            request_logs: Mutex::default(),
         });
         let at_start = Reading {
             at: shared.settings.started,
@@ -182,6 +186,13 @@ impl Recorder {
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
         self.memory.lock().get(server).copied()
+    }
+
+    /// Logs the requests that the workers have sampled since the last call, and returns the logs.
+    pub(super) fn update_request_logs(&self, shared: &Shared) -> MutexGuard<'_, Logs> {
+        let mut logs = self.request_logs.lock();
+        logs.update(shared, &|server| Some(self.memory(server)?.items));
+        logs
     }
 
     /// Adds the metrics that come from the servers' `stats`.
@@ -281,7 +292,7 @@ async fn record(saved: SavedAtEnd) {
             recorder.outlook.take_reading(shared);
             shared.registry.by_prefix.lock().learn();
         }
-        recorder.outlook.logs.lock().update(shared, recorder);
+        drop(recorder.update_request_logs(shared));
         let mark = recorder.history.lock().mark_ids().last();
         let pause = match mark == saved_mark {
             false => EVENT_SAVE_SECONDS,

@@ -176,7 +176,7 @@ impl Sessions {
         self.tally.follower.registry().tap.wants(key)
     }
 
-    #[cold]
+    #[inline(never)]
     pub(crate) fn tap(&mut self, to: ReplyTo, request: &KeyRequest<'_>, key: &[u8]) {
         if tap::request(self.tally.follower.registry(), request, key) {
             self.await_reply(to, key, Some(Followed::Tapped));

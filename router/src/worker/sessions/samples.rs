@@ -59,7 +59,7 @@ impl<'r> From<ReplyRef<'r>> for Got<'r> {
 
 impl Tally {
     /// Counts the client's samples that waited for the reply `seq`. A get that failed counts as a miss.
-    #[cold]
+    #[inline(never)]
     pub(super) fn count_reply(&self, client: &mut Client, seq: u32, got: Got<'_>) {
         for Sample {
             place, key, followed, ..

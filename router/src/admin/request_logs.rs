@@ -6,10 +6,8 @@ use std::time::{Duration, Instant};
 use miniature::internal::{Excerpt, Log, Request, level_for};
 use servers::clock;
 
-use super::is_modelled;
-use crate::admin::misses::places;
-use crate::admin::reads;
-use crate::admin::recorder::Recorder;
+use super::misses::places;
+use super::reads;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 
@@ -31,7 +29,7 @@ struct OfPool {
 }
 
 #[derive(Debug)]
-pub(in crate::admin) struct Logs {
+pub(super) struct Logs {
     pools: BTreeMap<String, OfPool>,
     /// How many more requests may be sampled, as of a time.
     credit: (f64, Instant),
@@ -49,19 +47,33 @@ impl Default for Logs {
     }
 }
 
+/// The replicas of each key.
+pub(super) fn replicas(view: &PoolView) -> usize {
+    let most = view.pool.servers.len();
+    view.rings.first().map_or(most, |ring| ring.replicas().min(most))
+}
+
+/// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
+pub(super) fn is_modelled(shared: &Shared, view: &PoolView) -> bool {
+    replicas(view) > 1 || shared.settings.member.is_some()
+}
+
+/// The number of items on the server with a name, if it has reported that.
+pub(super) type Items<'i> = &'i dyn Fn(&str) -> Option<u64>;
+
 /// The highest level that suits the items of a pool.
 #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-fn level_max(recorder: &Recorder, view: &PoolView) -> u32 {
+fn level_max(items_on: Items<'_>, view: &PoolView) -> u32 {
     let servers = &view.pool.servers;
-    let known = servers.iter().filter_map(|server| recorder.memory(&server.name));
-    let items: u64 = known.map(|memory| memory.items).sum();
+    let known = servers.iter().filter_map(|server| items_on(&server.name));
+    let items: u64 = known.sum();
     level_for(items as f64 / view.replicas().max(1) as f64, servers.len())
 }
 
 impl Logs {
     /// Logs what the workers have sampled. Call it every second.
     #[expect(clippy::cast_precision_loss, reason = "a few thousand requests")]
-    pub(in crate::admin) fn update(&mut self, shared: &Shared, recorder: &Recorder) {
+    pub(super) fn update(&mut self, shared: &Shared, items_on: Items<'_>) {
         let config = shared.config.load_full();
         let views = Vec::from_iter(config.pools.iter().filter(|view| is_modelled(shared, view)));
         let (tapped, tap_level) = shared.registry.tap.take();
@@ -94,11 +106,11 @@ impl Logs {
                 let new_gets = (gets - std::mem::replace(&mut pool.gets, gets)) as u64;
                 let requests = by_pool.get(name).map_or(&[][..], Vec::as_slice);
                 pool.log.raise_to(tap_level + u32::from(is_over_limit));
-                pool.log.add(requests, new_gets, level_max(recorder, view));
+                pool.log.add(requests, new_gets, level_max(items_on, view));
             }
         }
         if clock::since(self.period.1) >= GROWTH_PERIOD {
-            self.end_period(recorder, &views);
+            self.end_period(items_on, &views);
         }
         for pool in self.pools.values_mut() {
             pool.log.expire(clock::micros() / 1000);
@@ -133,7 +145,7 @@ impl Logs {
         left < 0.0
     }
 
-    fn end_period(&mut self, recorder: &Recorder, views: &[&PoolView]) {
+    fn end_period(&mut self, items_on: Items<'_>, views: &[&PoolView]) {
         let (requests, began) = std::mem::replace(&mut self.period, (0.0, clock::now()));
         let per_second = requests / clock::since(began).as_secs_f64();
         if per_second * f64::from(2 << GROWTH_LEVELS) > PER_SECOND_MAX {
@@ -145,8 +157,8 @@ impl Logs {
                     .pool
                     .servers
                     .iter()
-                    .all(|server| recorder.memory(&server.name).is_some())
-                && pool.log.level() >= level_max(recorder, view) + GROWTH_LEVELS
+                    .all(|server| items_on(&server.name).is_some())
+                && pool.log.level() >= level_max(items_on, view) + GROWTH_LEVELS
             {
                 pool.log.restart_at(pool.log.level() - GROWTH_LEVELS);
             }
