@@ -57,7 +57,8 @@ const LOST_WITHIN: f64 = 0.25;
 /// A key that returns later would probably be evicted again before its next read.
 const RETURNS_WITHIN: f64 = 1.25;
 /// While the small queue has more than this share of the memory, most keys are read once and late. A key that
-/// returns after such a read then gets one turn in the main queue instead of two.
+/// returns after such a read then gets one turn in the main queue instead of two. An item that was read more
+/// often takes its next turn in the small queue, which is then the longer one.
 const ONE_TURN_ABOVE: f64 = 0.5;
 /// If more than this share of the main queue's evicted items is read again, the policy assumes that clients
 /// loop over more keys than fit.
@@ -211,6 +212,10 @@ impl Policy {
             bytes: (bytes, mean),
             draw,
         } = item;
+        // A short main queue would evict an item in use soon after its last read, and keep unread ones much longer.
+        if queue == Queue::Small && reads > 1 && self.small_share > ONE_TURN_ABOVE {
+            return Verdict::Keep { queue, reads: 0 };
+        }
         let [first_lot, second_lot] = [draw & 0xffff, draw >> 16].map(|half| f64::from(half) / 65_536.0);
         let is_doubted = (queue, reads) == (Queue::Small, 1) && first_lot >= self.once_chance;
         if let keep @ Verdict::Keep { .. } = verdict(queue, if is_doubted { 0 } else { reads }) {

@@ -189,6 +189,33 @@ fn items_that_wait_for_their_only_read_get_the_memory_they_need() {
 }
 
 #[test]
+fn sessions_in_use_stay_while_items_that_wait_for_their_only_read_take_most_of_the_memory() {
+    let store = store(8 << 20);
+    let now = now(&store);
+    let value = [b'v'; 1000];
+    let mut logouts = 0;
+    // The memory lasts for 75 steps. A token is read after 50, and a user comes back nine times, each after 30.
+    for step in 0..900 {
+        for token in 100 * step..100 * (step + 1) {
+            set(&store, format!("token{token}").as_bytes(), &value, now).unwrap();
+            get(&store, format!("token{}", token - 5_000).as_bytes(), now);
+        }
+        for user in (0..10)
+            .map(|request| step - 30 * request)
+            .filter(|user| *user >= 0)
+        {
+            let session = format!("session{user}");
+            if get(&store, session.as_bytes(), now).is_none() {
+                logouts += u32::from(user != step && step >= 450);
+                set(&store, session.as_bytes(), &value, now).unwrap();
+                get(&store, session.as_bytes(), now);
+            }
+        }
+    }
+    assert_eq!(logouts, 0);
+}
+
+#[test]
 fn a_loop_over_more_keys_than_fit_finds_many_of_them() {
     let store = store(2 << 20);
     let now = now(&store);

@@ -88,11 +88,15 @@ impl Shard {
         self.counters.item_bytes / (self.index.items() as u64).max(1)
     }
 
-    /// Whether an item has reached the main queue because clients used it, and not just because it is small.
+    /// Whether an item has had a further turn because clients used it, and not just because it is small.
     fn was_in_use(&self, found: &FoundItem) -> bool {
-        self.queue_of(found) == Queue::Main
-            && (found.header.has(item::FETCHED)
-                || !may_stay_unread(self.size_of(found) as u64, self.mean_item_bytes()))
+        let was_fetched = found.header.has(item::FETCHED);
+        match self.queue_of(found) {
+            Queue::Main => {
+                was_fetched || !may_stay_unread(self.size_of(found) as u64, self.mean_item_bytes())
+            }
+            Queue::Small => was_fetched && found.freq == 0,
+        }
     }
 
     /// Evicts an item from memory, offering it to the flash tier first. Its key enters the eviction history.
