@@ -12,12 +12,14 @@
 //!
 //! This crate does no I/O and reads no clock.
 
-mod cluster;
-mod log;
-mod replay;
 mod request;
 mod server;
+
+mod cluster;
+mod log;
 mod trace;
+
+mod replay;
 
 /// Items for Hearth's own programs. They may change in any release.
 #[doc(hidden)]
