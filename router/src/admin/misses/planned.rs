@@ -15,6 +15,8 @@ use super::events::{
 
 /// All routers have noticed a server's return within this many seconds of the first one.
 const RETURN_SECONDS: u64 = 15;
+/// A router records a stop in its next round, so it can do that this long after it has seen a quick return.
+const LATE_STOP_SECONDS: u64 = 5;
 
 /// One orderly restart, of which the stop is known.
 struct Restart {
@@ -90,6 +92,30 @@ fn drop_handovers(events: &mut Vec<Event>) {
     });
 }
 
+/// Moves each stop that was recorded after its server's return in front of that. Only an orderly stop saves the items.
+fn put_stops_first(events: &mut [Event]) {
+    for place in 0..events.len() {
+        let Some(server) = stopped_server(&events[place]) else {
+            continue;
+        };
+        let earlier = &events[..place];
+        let last = |what, before: usize| {
+            earlier[..before]
+                .iter()
+                .rposition(|event| words(event, server) == Some(what))
+        };
+        let Some(returned) = last(RESTARTED_WITH_ITEMS, place) else {
+            continue;
+        };
+        let has_own_stop = last(STOPPED, place) > last(RESTARTED_WITH_ITEMS, returned);
+        let returned_at = events[returned].at;
+        if !has_own_stop && events[place].at <= returned_at.saturating_add(LATE_STOP_SECONDS) {
+            events[place].at = returned_at;
+            events[returned..=place].rotate_right(1);
+        }
+    }
+}
+
 /// `events` are in the order of their times.
 pub(super) fn fold(mut events: Vec<Event>) -> Vec<Event> {
     const STEPS: [&str; 9] = [
@@ -104,6 +130,7 @@ pub(super) fn fold(mut events: Vec<Event>) -> Vec<Event> {
         WAS_EMPTIED,
     ];
     drop_handovers(&mut events);
+    put_stops_first(&mut events);
     let mut folded: Vec<Event> = Vec::new();
     let mut open: Vec<Restart> = Vec::new();
     for event in events {
@@ -168,6 +195,23 @@ mod tests {
         ];
         check(&steps[..3], &[("b was stopped", 6)]);
         check(&steps, &[("b restarted empty", 26), ("c joined", 0)]);
+    }
+
+    #[test]
+    fn a_stop_that_is_recorded_after_the_return_belongs_to_it_unless_that_has_one() {
+        const STOP: &str = "b was stopped";
+        const RETURN: &str = "b restarted with its items";
+        let late = [
+            (100, RETURN, 1),
+            (101, STOP, 2),
+            (101, "b is back", 0),
+            (103, STOP, 0),
+        ];
+        check(&late[..3], &[(RETURN, 3)]);
+        check(&late, &[(RETURN, 3), (STOP, 0)]);
+        check(&[(100, RETURN, 0), (110, STOP, 0)], &[(RETURN, 0), (STOP, 0)]);
+        let second_is_late = [(50, STOP, 0), (50, RETURN, 0), (100, RETURN, 0), (100, STOP, 0)];
+        check(&second_is_late, &[(RETURN, 0), (RETURN, 0)]);
     }
 
     #[test]
