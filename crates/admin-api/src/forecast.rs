@@ -52,7 +52,8 @@ impl Pool {
     pub fn with_memory(&self, factor: f64) -> Option<Row> {
         let mut pairs = self.by_memory.windows(2);
         let place = pairs.position(|pair| (pair[0].0..=pair[1].0).contains(&factor))?;
-        let (less, more) = (self.by_memory[place], self.by_memory[place + 1]);
+        let less = self.by_memory[place];
+        let more = self.by_memory[place + 1];
         let between = |low: f64, high: f64| low + (high - low) * (factor - less.0) / (more.0 - less.0);
         let ranges = self.ranges_by_memory.get(place..=place + 1);
         Some(Row {

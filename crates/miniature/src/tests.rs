@@ -186,7 +186,8 @@ fn damaged_bytes_are_no_excerpt_and_odd_ones_do_not_panic() {
 
 #[test]
 fn a_log_that_begins_with_an_empty_cache_gets_no_old_items_for_one_early_hit() {
-    // Twice the memory holds all 520 pages. One read in 20 is of a key that nobody reads again.
+    // The cache holds about half of the 520 pages, so with twice the memory none of them is evicted.
+    // The misses that remain are of keys that are read only once: one read in 20.
     let small = Layout {
         capacities_bytes: vec![276.0 * f64::from(footprint(BYTES)); 3],
         ..layout(3, 1.0, 2)

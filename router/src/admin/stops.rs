@@ -1,4 +1,4 @@
-//! A member that stops in good order announces that, so that the others can tell its outage from a failure.
+//! Announces a graceful shutdown, so that the other members report a planned stop and not a failed server.
 
 use std::time::Duration;
 

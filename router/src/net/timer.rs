@@ -251,7 +251,8 @@ mod tests {
         runtime.block_on(async {
             let (sender, receiver) = channel();
             let timer = |name| thread.timer(Waker::from(Arc::new(NamedWaker(name, sender.clone()))));
-            let (cancelled, kept) = (timer(1), timer(2));
+            let cancelled = timer(1);
+            let kept = timer(2);
             for _ in 0..3 {
                 let due = clock::now() + Duration::from_millis(20);
                 cancelled.ring_at(due - Duration::from_millis(10));

@@ -84,7 +84,8 @@ fn a_local_get_makes_no_system_call_but_those_for_its_client() {
             Err(why) => return crate::skipped("system calls", &why),
         };
         // A get has one read and one write for each socket. The margin is for the control loop.
-        let (all, gets) = (counts(&calls).values().sum::<usize>(), 5 * KEYS);
+        let all = counts(&calls).values().sum::<usize>();
+        let gets = 5 * KEYS;
         assert_eq!((all + gets / 2) / gets, 2 * sockets, "{:?}", counts(&calls));
     }
 }
@@ -129,7 +130,8 @@ fn large_values_and_items_on_flash_come_back_whole() {
 fn a_server_that_stops_before_its_router_saves_each_acknowledged_write() {
     let mut site = alone("--server-args=-A");
     site.store(1, "1");
-    let (acknowledged, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let acknowledged = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let mut client = site.client(1);
     thread::scope(|threads| {
         threads.spawn(|| {

@@ -254,7 +254,8 @@ fn next_number() -> i32 {
     -1 - (OPENED.fetch_add(1, Ordering::Relaxed) % i32::MAX.cast_unsigned()).cast_signed()
 }
 
-/// Closes the links of a draining node, and waits until they are gone, because a save needs a store that nobody uses.
+/// Closes the router's in-process connections at shutdown, and waits until they have ended.
+/// The memory image is saved next, and no request may change the store during that.
 pub(super) async fn close_all(node: &Node) {
     for worker in &node.workers[node.config.threads..] {
         while worker.clients.end(CloseReason::Shutdown, |_any| true) > 0 {

@@ -31,8 +31,8 @@ pub(in crate::admin) const PATH: &str = "/forecast/requests";
 const REQUESTS_MAX: usize = 98_304;
 /// The multiples of the memory for which `by_memory` has a hit rate.
 const MEMORIES: [f64; 12] = [0.125, 0.25, 0.375, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 2.0, 3.0, 4.0];
-/// A prediction is reused for this long for each replayed request, so that replays take a small share of a core however
-/// often somebody asks. That is 50 s for the longest one.
+/// A prediction is cached for this time multiplied by the number of requests that it replayed, at most 50 s.
+/// That limits the CPU time of replays, however often a dashboard polls.
 const REUSE_PER_REQUEST: Duration = Duration::from_micros(500);
 
 /// What one server holds, and what it can hold.
