@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use invalidation::internal::lasting_names;
 use servers::clock;
@@ -16,14 +17,30 @@ use super::on_demand::OnDemand;
 use super::progress::Copying;
 use crate::shared::Shared;
 
+/// How often a server is counted, and the pause in between. The routers write their own items at any time, and such a
+/// write between the steps of a count looks like the item of a client.
+const COUNTS_MAX: usize = 5;
+const COUNT_PAUSE: Duration = Duration::from_millis(20);
+
 /// Whether the server has no items but the routers' own. There is then nothing to copy.
 pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<bool> {
     let mut connection = open(server, &shared.settings.tls).await?;
     let names = lasting_names(&shared.control_settings.prefix);
+    for _ in 0..COUNTS_MAX {
+        if has_only(&mut connection, &names).await? {
+            return Ok(true);
+        }
+        sleep(COUNT_PAUSE).await;
+    }
+    Ok(false)
+}
+
+/// Whether all items of the server are among `names`.
+async fn has_only(connection: &mut Connection, names: &[String]) -> io::Result<bool> {
     // These items come and go, so only those count that are there before and after the server's count.
-    let before = present(&mut connection, &names).await?;
+    let before = present(connection, names).await?;
     let items = connection.stats().await?.remove("curr_items");
-    let own = present(&mut connection, &before).await?.len();
+    let own = present(connection, &before).await?.len();
     Ok(items.and_then(|items| items.parse().ok()) == Some(own))
 }
 
