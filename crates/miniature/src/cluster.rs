@@ -1,14 +1,10 @@
-//! Miniature servers with the router's rules for replicas: which one a get reads, read repair, and keep-alives.
+//! The miniature servers of one layout, and the places of each key's replicas on them.
 
 use std::ops::Range;
 
-use crate::server::{Found, Replica, Server};
-use crate::{is_drawn, mix};
-
-/// As in the router: the share of gets that go to another replica than the first, if none is on the client's machine.
-const READ_OTHERS: f64 = 0.03;
-/// As in the router: the share of gets of a local replica that also read the others.
-const KEEP_ALIVE: f64 = 0.03;
+use crate::mix;
+use crate::replicas::{self, Found, Replicas};
+use crate::server::{Replica, Server};
 
 /// The servers of a pool.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,7 +32,8 @@ pub(crate) struct Cluster {
     replicas: u32,
     has_local_reads: bool,
     now: u32,
-    draws: u64,
+    /// The number of gets so far, from which their random numbers follow.
+    gets: u64,
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "few keys, replicas and servers")]
@@ -53,7 +50,7 @@ impl Cluster {
             replicas: layout.replicas as u32,
             has_local_reads: layout.has_local_reads,
             now: 0,
-            draws: 0,
+            gets: 0,
         }
     }
 
@@ -64,11 +61,6 @@ impl Cluster {
     /// Keys are dealt out in turn. A hash would spread the few keys of a miniature less evenly than those of real servers.
     fn server_of(&self, place: u32) -> usize {
         (place / self.replicas + place % self.replicas) as usize % self.servers.len()
-    }
-
-    fn draw(&mut self) -> u64 {
-        self.draws += 1;
-        self.draws
     }
 
     /// Sets the time in seconds.
@@ -86,79 +78,22 @@ impl Cluster {
         places.filter(|place| self.all[*place as usize].is_held()).count()
     }
 
-    fn read_at(&mut self, place: u32) -> Found {
-        let server = self.server_of(place);
-        self.servers[server].read(&mut self.all[place as usize])
-    }
-
-    /// A node protects an item from its second read on.
-    fn read_twice_at(&mut self, place: u32) -> Found {
-        self.read_at(place);
-        self.read_at(place)
-    }
-
-    fn repair(&mut self, from: u32, to: u32) {
-        if self.read_at(from) != Found::Nothing {
-            let Replica { bytes, expires, .. } = self.all[from as usize];
-            let server = self.server_of(to);
-            self.servers[server].store(&mut self.all, to, bytes, expires);
-        }
-    }
-
-    /// The keep-alive of a full pool, after a hit at `hit`.
-    fn protect_others(&mut self, key: u32, hit: u32) {
-        if !self
-            .places(key)
-            .any(|place| self.servers[self.server_of(place)].is_full())
-        {
-            return;
-        }
-        for other in self.places(key).filter(|place| *place != hit) {
-            if self.read_twice_at(other) == Found::Nothing {
-                self.repair(hit, other);
-                self.read_twice_at(other);
-            }
-        }
-    }
-
     /// A client on any machine reads the key. Returns whether it gets a hit.
     pub(crate) fn get(&mut self, key: u32) -> bool {
-        let places = self.places(key);
-        let machine = (mix(self.draw()) % self.servers.len() as u64) as usize;
+        self.gets += 1;
+        let mut random = mix(self.gets);
+        let machine = (random % self.servers.len() as u64) as usize;
         let local = match self.has_local_reads {
-            true => places.clone().find(|place| self.server_of(*place) == machine),
+            true => self
+                .places(key)
+                .position(|place| self.server_of(place) == machine),
             false => None,
         };
-        let first = match local {
-            Some(local) => local,
-            None if self.replicas > 1 && is_drawn(self.draw(), READ_OTHERS) => {
-                places.start + 1 + (mix(self.draw()) % u64::from(self.replicas - 1)) as u32
-            }
-            None => places.start,
+        let draw = || {
+            random = mix(random);
+            (random >> 32) as f64 / (1_u64 << 32) as f64
         };
-        let mut others = places.filter(|place| *place != first);
-        let found = self.read_at(first);
-        if found == Found::Nothing {
-            // The second miss is final.
-            let Some(second) = others.next() else { return false };
-            if self.read_at(second) == Found::Nothing {
-                return false;
-            }
-            self.repair(second, first);
-            self.protect_others(key, second);
-            return true;
-        }
-        if local.is_some() && is_drawn(self.draw(), KEEP_ALIVE) {
-            for other in others {
-                if self.read_twice_at(other) == Found::Nothing {
-                    self.repair(first, other);
-                }
-            }
-        }
-        if found == Found::FirstHit {
-            self.protect_others(key, first);
-        }
-        true
+        replicas::get(&mut OfKey { cluster: self, key }, local, draw)
     }
 
     pub(crate) fn store(&mut self, key: u32, bytes: u32, expires: u32) {
@@ -188,5 +123,43 @@ impl Cluster {
             let server = self.server_of(place);
             self.servers[server].delete(&mut self.all[place as usize]);
         }
+    }
+}
+
+/// The replicas of one key.
+struct OfKey<'c> {
+    cluster: &'c mut Cluster,
+    key: u32,
+}
+
+impl OfKey<'_> {
+    /// The place of a replica, and the number of its server.
+    fn locate(&self, replica: usize) -> (u32, usize) {
+        let place = self.cluster.places(self.key).nth(replica);
+        let place = place.expect("the replica is below the count");
+        (place, self.cluster.server_of(place))
+    }
+}
+
+impl Replicas for OfKey<'_> {
+    fn count(&self) -> usize {
+        self.cluster.places(self.key).count()
+    }
+
+    fn is_on_full_server(&self, replica: usize) -> bool {
+        let (_, server) = self.locate(replica);
+        self.cluster.servers[server].is_full()
+    }
+
+    fn read(&mut self, replica: usize) -> Found {
+        let (place, server) = self.locate(replica);
+        self.cluster.servers[server].read(&mut self.cluster.all[place as usize])
+    }
+
+    fn copy(&mut self, from: usize, to: usize) {
+        let (source, _) = self.locate(from);
+        let Replica { bytes, expires, .. } = self.cluster.all[source as usize];
+        let (place, server) = self.locate(to);
+        self.cluster.servers[server].store(&mut self.cluster.all, place, bytes, expires);
     }
 }

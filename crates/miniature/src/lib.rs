@@ -12,11 +12,13 @@
 //!
 //! This crate does no I/O and reads no clock.
 
+mod replicas;
 mod request;
+
+mod log;
 mod server;
 
 mod cluster;
-mod log;
 mod trace;
 
 mod replay;
@@ -27,6 +29,7 @@ pub mod internal {
     pub use crate::cluster::Layout;
     pub use crate::log::{Log, level_for};
     pub use crate::replay::{Present, Replay, Shift};
+    pub use crate::replicas::{Found, Replicas, get, protect_others};
     pub use crate::request::{Excerpt, Kind, Request};
     pub use crate::server::INDEX_BYTES;
 }

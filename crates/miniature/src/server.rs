@@ -6,6 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use eviction::{Candidate, Exit, GHOST_AGES, Ghost, Policy, Queue, READS_MAX, Verdict};
 
 use crate::mix;
+use crate::replicas::Found;
 
 /// What the store needs for each item beside its key and value: in its index, and in the item's header.
 pub const INDEX_BYTES: u32 = 14;
@@ -47,15 +48,6 @@ impl Replica {
     fn footprint(&self) -> u64 {
         footprint(self.bytes).into()
     }
-}
-
-/// The result of a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
-    Nothing,
-    Hit,
-    /// A hit of an item whose read count was 0, which a node reports to the routers.
-    FirstHit,
 }
 
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 
 use cache_node::embedded::internal::{is_first_hit, take_over_use, turns_left};
 use cache_node::embedded::{Change, NewItem, Read, Store, StoreConfig};
+use miniature::internal::Found;
 use protocol::UnixSeconds;
 
 use super::segmented_lru::SegmentedLru;
@@ -48,15 +49,6 @@ impl Capacity {
             Self::Slabs(bytes) => Self::Slabs(bytes * factor),
         }
     }
-}
-
-/// The result of a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
-    Nothing,
-    Hit,
-    /// A hit that has just protected its item, which a cache-node reports to the routers.
-    FirstHit,
 }
 
 /// The use of an item.

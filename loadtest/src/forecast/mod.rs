@@ -21,7 +21,6 @@ use std::sync::OnceLock;
 
 use cluster::{HashKind, PlacementError};
 
-pub(crate) use cache::Found;
 pub use cache::{Cache, Capacity};
 pub(crate) use replicas::Wanted;
 pub use simulation::Member;

@@ -1,18 +1,10 @@
-//! What a get does to the replicas of its key. The simulations of scenarios and of recordings share these rules, which
-//! are those of the router.
-//!
-//! Full servers evict on their own, so each read and each repair counts: a replica that is read stays in memory, and
-//! takes the room of another key.
+//! Applies the router's rules for replicas to simulated servers, for the simulations of scenarios and of recordings.
 
+use miniature::internal::{Found, Replicas, get, protect_others};
 use rand::RngExt as _;
 
-use super::cache::{Cache, Found};
+use super::cache::Cache;
 use crate::workload::seed::Random;
-
-/// The share of gets that go to another replica than the first, if none is on the client's machine.
-const READ_OTHERS: f64 = 0.03;
-/// The share of gets of a local replica that also read the others twice, to keep them in memory.
-const KEEP_ALIVE: f64 = 0.03;
 
 /// An item as a read repair would store it.
 #[derive(Debug, Clone, Copy)]
@@ -24,33 +16,45 @@ pub(crate) struct Wanted<'a> {
     pub(crate) now: f64,
 }
 
-impl Wanted<'_> {
-    fn is_read_at(self, cache: &mut Cache) -> bool {
-        cache.get(self.name, self.now)
+/// The replicas of one item.
+struct OnServers<'a> {
+    item: Wanted<'a>,
+    caches: &'a mut [Cache],
+    /// The key's servers that are up, in their order.
+    owners: &'a [usize],
+}
+
+impl Replicas for OnServers<'_> {
+    fn count(&self) -> usize {
+        self.owners.len()
     }
 
-    fn is_read_twice_at(self, cache: &mut Cache) -> bool {
-        self.is_read_at(cache);
-        self.is_read_at(cache)
+    fn is_on_full_server(&self, replica: usize) -> bool {
+        self.caches[self.owners[replica]].is_full_node()
     }
 
-    fn repair(self, caches: &mut [Cache], from: usize, to: usize) {
-        if self.is_read_at(&mut caches[from]) {
-            caches[to].set(self.name, self.size, self.seconds_left, self.now);
+    fn read(&mut self, replica: usize) -> Found {
+        self.caches[self.owners[replica]].read(self.item.name, self.item.now)
+    }
+
+    fn copy(&mut self, _from: usize, to: usize) {
+        let item = self.item;
+        self.caches[self.owners[to]].set(item.name, item.size, item.seconds_left, item.now);
+    }
+}
+
+impl<'a> Wanted<'a> {
+    fn on(self, caches: &'a mut [Cache], owners: &'a [usize]) -> OnServers<'a> {
+        OnServers {
+            item: self,
+            caches,
+            owners,
         }
     }
 
-    /// The keep-alive after a hit at `hit`: in a full pool, reads the other replicas twice, and repairs those that are missing.
-    pub(crate) fn protect_others(self, caches: &mut [Cache], owners: &[usize], hit: usize) {
-        if owners.len() < 2 || !owners.iter().any(|owner| caches[*owner].is_full_node()) {
-            return;
-        }
-        for other in owners.iter().copied().filter(|owner| *owner != hit) {
-            if !self.is_read_twice_at(&mut caches[other]) {
-                self.repair(caches, hit, other);
-                self.is_read_twice_at(&mut caches[other]);
-            }
-        }
+    /// The keep-alive after a hit at the first of `owners`.
+    pub(crate) fn protect_followers(self, caches: &mut [Cache], owners: &[usize]) {
+        protect_others(&mut self.on(caches, owners), 0);
     }
 
     /// Reads the key, and returns whether the client gets it. `owners` are the key's servers that are up, in their
@@ -62,37 +66,7 @@ impl Wanted<'_> {
         machine: Option<usize>,
         random: &mut Random,
     ) -> bool {
-        let local = machine.filter(|machine| owners.contains(machine));
-        let first = match (local, owners) {
-            (Some(local), _) => local,
-            (None, []) => return false,
-            (None, [_, _, ..]) if random.random_bool(READ_OTHERS) => {
-                owners[random.random_range(1..owners.len())]
-            }
-            (None, [first, ..]) => *first,
-        };
-        let mut others = owners.iter().copied().filter(|owner| *owner != first);
-        let found = caches[first].read(self.name, self.now);
-        if found != Found::Nothing {
-            if local.is_some() && random.random_bool(KEEP_ALIVE) {
-                for other in others {
-                    if !self.is_read_twice_at(&mut caches[other]) {
-                        self.repair(caches, first, other);
-                    }
-                }
-            }
-            if found == Found::FirstHit {
-                self.protect_others(caches, owners, first);
-            }
-            return true;
-        }
-        // The second miss is final.
-        let second = others
-            .next()
-            .filter(|second| self.is_read_at(&mut caches[*second]));
-        let Some(second) = second else { return false };
-        self.repair(caches, second, first);
-        self.protect_others(caches, owners, second);
-        true
+        let local = owners.iter().position(|owner| Some(*owner) == machine);
+        get(&mut self.on(caches, owners), local, || random.random())
     }
 }

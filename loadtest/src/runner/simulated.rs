@@ -10,6 +10,7 @@ use ahash::{AHashMap, AHashSet};
 use bytes::BytesMut;
 use cache_node::embedded::{Jitter, StoreConfig};
 use client::ReplyKind;
+use miniature::internal::Found;
 use protocol::Exptime;
 use rand::RngExt as _;
 use refill::{Decision, Gate, Missed, Outcome as Decided, Settings};
@@ -22,7 +23,7 @@ use crate::cluster::{Behaviour, GUTTER_EXPTIME, Memory};
 use crate::drive::io_driver::{At, Core as _, Failure, Item, Lines, nanos};
 use crate::drive::lookaside::{Lookaside, Ticket};
 use crate::fleet::{Fleet, Holders};
-use crate::forecast::{Cache, Capacity, Found, Wanted};
+use crate::forecast::{Cache, Capacity, Wanted};
 use crate::measure::causes::Observations;
 use crate::measure::caveat::Caveat;
 use crate::measure::recorder::Curves;
@@ -299,7 +300,7 @@ impl Servers {
             let found = self.caches[first].read(name, at);
             if found == Found::FirstHit {
                 self.wanted(key, name, at)
-                    .protect_others(&mut self.caches, &nodes, first);
+                    .protect_followers(&mut self.caches, &nodes);
             }
             return found != Found::Nothing
                 || others.iter().any(|other| self.copy(key, name, *other, first, at));
