@@ -5,8 +5,10 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use miss_reason::internal::Tick;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use servers::clock;
 use tokio::time::timeout;
 
 use super::body::Posted;
@@ -55,6 +57,6 @@ pub(super) async fn note(State(admin): State<Admin>, body: Posted) -> Result<Res
     }
     let mut stops = admin.shared.registry.stops.lock();
     stops.retain(|name, _| is_known(name));
-    *stops.entry(server.clone()).or_default() += 1;
+    stops.insert(server.clone(), Tick::from_micros(clock::micros()));
     Ok(answer(StatusCode::OK, &json!({"stopping": server})))
 }

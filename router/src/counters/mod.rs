@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use keys::{KeyCounters, Keys};
 use large_keys::{Carried, LargeKeys};
-use miss_reason::internal::Futile;
+use miss_reason::internal::{Futile, Tick};
 use misses::MissLog;
 use of_servers::OfServers;
 use parking_lot::Mutex;
@@ -345,8 +345,8 @@ pub(crate) struct Registry {
     /// The servers that were down when the router's last run ended, and have not answered since. Each has the Unix
     /// time at which its outage began.
     pub still_down: Mutex<BTreeMap<String, u64>>,
-    /// How often the member of each server has announced an orderly stop.
-    pub stops: Mutex<BTreeMap<String, u64>>,
+    /// When the member of each server last announced an orderly stop.
+    pub stops: Mutex<BTreeMap<String, Tick>>,
     destinations: Mutex<BTreeMap<String, Vec<ConnectionCounters>>>,
     /// The errors and failures of the connections that were forgotten.
     former: ServerCounters,

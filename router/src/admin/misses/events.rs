@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use miss_reason::internal::Tick;
 use servers::health::ServerState;
 use service::history::Tone;
 
@@ -34,8 +35,8 @@ pub(in crate::admin) struct ServerSnapshot {
     pub(in crate::admin) is_down: bool,
     /// How often the server was marked down.
     pub(in crate::admin) failures: u64,
-    /// How often its member has announced an orderly stop.
-    pub(in crate::admin) stops: u64,
+    /// When its member last announced an orderly stop.
+    pub(in crate::admin) stop_announced: Option<Tick>,
 }
 
 pub(in crate::admin) const fn is_down(state: ServerState) -> bool {
@@ -58,8 +59,8 @@ pub(in crate::admin) enum Cause {
     Down(String),
     Blip(String),
     Up(String),
-    /// The member of this server is stopping in good order.
-    Stop(String),
+    /// The member of this server has announced an orderly stop, at this time.
+    Stop(String, Tick),
     /// This pool has other servers.
     Servers(String),
     /// A server was ejected from the ring of this pool, or has returned to it.
@@ -70,7 +71,7 @@ pub(in crate::admin) enum Cause {
 impl Cause {
     pub(in crate::admin) fn server(&self) -> Option<&str> {
         match self {
-            Self::Down(name) | Self::Blip(name) | Self::Up(name) | Self::Stop(name) => Some(name),
+            Self::Down(name) | Self::Blip(name) | Self::Up(name) | Self::Stop(name, _) => Some(name),
             Self::None | Self::Servers(_) | Self::Ejection(_) | Self::Routes => None,
         }
     }
@@ -157,20 +158,20 @@ pub(in crate::admin) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event>
         let Some(old) = before.servers.get(name) else {
             continue;
         };
-        let mut add = |tone, what, cause: fn(String) -> Cause| {
-            events.add(tone, format!("{name} {what}"), cause(name.clone()));
-        };
+        let mut add = |tone, what, cause| events.add(tone, format!("{name} {what}"), cause);
         // A stop comes after the end of an earlier outage, and before the failures that it causes.
         if old.is_down && !server.is_down {
-            add(Tone::Good, UP, Cause::Up);
+            add(Tone::Good, UP, Cause::Up(name.clone()));
         }
-        if server.stops > old.stops {
-            add(Tone::Plain, STOPPED, Cause::Stop);
+        if let Some(announced) = server.stop_announced
+            && server.stop_announced != old.stop_announced
+        {
+            add(Tone::Plain, STOPPED, Cause::Stop(name.clone(), announced));
         }
         if !old.is_down && server.is_down {
-            add(Tone::Bad, DOWN, Cause::Down);
+            add(Tone::Bad, DOWN, Cause::Down(name.clone()));
         } else if !old.is_down && server.failures > old.failures {
-            add(Tone::Bad, BLIP, Cause::Blip);
+            add(Tone::Bad, BLIP, Cause::Blip(name.clone()));
         }
     }
     for (pool, name) in now.ejected.difference(&before.ejected) {
@@ -302,7 +303,7 @@ mod tests {
         let down = with(ServerSnapshot {
             is_down: true,
             failures: 1,
-            stops: 0,
+            stop_announced: None,
         });
         let up = with(ServerSnapshot {
             failures: 1,

@@ -161,6 +161,8 @@ pub(super) struct Losses {
     /// Oldest first.
     pub all: Vec<Loss>,
     outages: HashMap<Address, Outage>,
+    /// When the router last noticed a restart of each server.
+    restarted: HashMap<Address, Tick>,
     /// When each server last lost its items.
     emptied: HashMap<Address, Tick>,
     /// When the servers last confirmed a `flush_all` of this router's clients.
@@ -273,7 +275,7 @@ impl Losses {
                 {
                     self.end_stop(scene, &name, &server);
                 }
-                (cause @ (Cause::Down(_) | Cause::Blip(_) | Cause::Stop(_)), Some(server)) => {
+                (cause @ (Cause::Down(_) | Cause::Blip(_) | Cause::Stop(..)), Some(server)) => {
                     let about = about_servers(cause.server().as_slice());
                     let at = cause.server().and_then(scene.silent_since).unwrap_or(now);
                     let mark = scene.mark(at, tone, text, (EventKind::Outage, about));
@@ -285,13 +287,19 @@ impl Losses {
                             ended: None,
                             is_inherited: false,
                             kind: match cause {
-                                Cause::Stop(_) => OutageKind::Announced,
+                                Cause::Stop(..) => OutageKind::Announced,
                                 _ => OutageKind::Failure,
                             },
                         },
                     );
-                    if matches!(cause, Cause::Blip(_)) {
-                        self.end_outage(scene, &server);
+                    match cause {
+                        Cause::Blip(_) => self.end_outage(scene, &server),
+                        // A round takes its events before it visits the servers, so it can see a quick restart and
+                        // leave the announcement to the next round. Nothing else would end this outage.
+                        Cause::Stop(name, announced) if self.restarted.get(&server) > Some(&announced) => {
+                            self.end_stop(scene, &name, &server);
+                        }
+                        _ => {}
                     }
                 }
                 (Cause::Up(_), Some(server)) => {
@@ -345,6 +353,7 @@ impl Losses {
             .retain(|address, outage| is_used(address) && outage.ended.is_none_or(is_recent));
         self.all
             .retain(|loss| !loss.is_inherited || now <= loss.at.plus(LOST_SECONDS));
+        self.restarted.retain(|address, _| is_used(address));
         self.emptied.retain(|_, at| now <= at.plus(REFILL_SECONDS));
     }
 
@@ -439,12 +448,12 @@ impl Losses {
         let mut flushed = Vec::new();
         for report in reports {
             let (name, address) = (&report.server.name, &report.server.address);
-            if report.change != Change::Flushed
-                && self
-                    .lasting_stop(address)
-                    .is_some_and(|stop| stop.kind == OutageKind::Announced)
-            {
-                self.end_stop(scene, name, address);
+            if report.change != Change::Flushed {
+                self.restarted.insert(address.clone(), scene.now);
+                let stop = self.lasting_stop(address);
+                if stop.is_some_and(|stop| stop.kind == OutageKind::Announced) {
+                    self.end_stop(scene, name, address);
+                }
             }
             let is_echo = self
                 .own_flush
@@ -537,5 +546,91 @@ impl Losses {
                 .cloned(),
         );
         Keys::OfServers(lost, Arc::clone(scene.rings))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::events::{DOWN, STOPPED};
+    use super::*;
+
+    /// What a router learns of the server `b` in one round.
+    #[derive(Clone, Copy)]
+    enum Step {
+        /// Its member has announced a stop, at this second.
+        Stop(u32),
+        Restart,
+        Down,
+    }
+
+    /// Returns the texts of the marks, and whether an outage lasts. Each step has its second.
+    fn after(steps: &[(u32, Step)]) -> (Vec<String>, bool) {
+        let servers = [Server::for_tests("b=127.0.0.1:1")];
+        let rings = Rings::default();
+        let mut history = History::default();
+        let mut losses = Losses::default();
+        for &(second, step) in steps {
+            let mut scene = Scene {
+                history: &mut history,
+                now: Tick::START.plus(second),
+                now_unix: 1000 + u64::from(second),
+                servers: &servers,
+                rings: &rings,
+                silent_since: &|_| None,
+                signs: Signs::default(),
+                opened: Vec::new(),
+            };
+            let (tone, what, cause) = match step {
+                Step::Stop(at) => (
+                    Tone::Plain,
+                    STOPPED,
+                    Cause::Stop("b".to_owned(), Tick::START.plus(at)),
+                ),
+                Step::Down => (Tone::Bad, DOWN, Cause::Down("b".to_owned())),
+                Step::Restart => {
+                    losses.of_servers(&mut scene, &[restart_of(&servers[0])], 1);
+                    continue;
+                }
+            };
+            let text = format!("b {what}");
+            let events = vec![Event { tone, text, cause }];
+            losses.of_router(&mut scene, events, &rings, &BTreeMap::new());
+        }
+        let texts = history.marks().iter().map(|mark| mark.text.clone());
+        (texts.collect(), losses.is_server_down())
+    }
+
+    fn restart_of(server: &Server) -> Report<'_> {
+        Report {
+            server,
+            change: Change::RestartedWithItems,
+            uptime_seconds: 0,
+            before: (Signs::default(), None),
+            is_distrusted: false,
+            is_new: false,
+            is_inherited: false,
+            has_baseline: true,
+            has_kept_notes: true,
+        }
+    }
+
+    #[test]
+    fn a_crash_after_an_orderly_restart_is_a_failure_in_whichever_order_that_was_recorded() {
+        let in_order = [(10, Step::Stop(10)), (11, Step::Restart)];
+        let stop_is_late = [(11, Step::Restart), (12, Step::Stop(10))];
+        for restart in [in_order, stop_is_late] {
+            let (texts, is_down) = after(&restart);
+            assert!(!is_down, "{texts:?}");
+            let (texts, is_down) = after(&[&restart[..], &[(60, Step::Down)]].concat());
+            assert!(is_down, "{texts:?}");
+            assert_eq!(texts.last().unwrap(), "b is down");
+        }
+    }
+
+    #[test]
+    fn an_earlier_restart_does_not_end_the_next_stop() {
+        let (texts, is_down) = after(&[(10, Step::Restart), (12, Step::Stop(11)), (13, Step::Down)]);
+        assert!(is_down);
+        assert_eq!(texts, ["b restarted with its items", "b was stopped"]);
     }
 }

@@ -149,7 +149,7 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
                 || shared.registry.still_down.lock().contains_key(name),
             failures: counted.iter().map(|counted| counted.counters.tkos.get()).sum(),
             // The announcement comes before the failures, so it is read after them.
-            stops: shared.registry.stops.lock().get(name).copied().unwrap_or(0),
+            stop_announced: shared.registry.stops.lock().get(name).copied(),
         };
         (name.clone(), server)
     };
