@@ -1,7 +1,5 @@
 //! The miniature servers of one layout, and the places of each key's replicas on them.
 
-use std::ops::Range;
-
 use crate::mix;
 use crate::replicas::{self, Found, Replicas};
 use crate::server::{Replica, Server};
@@ -31,6 +29,8 @@ pub(crate) struct Cluster {
     all: Vec<Replica>,
     replicas: u32,
     has_local_reads: bool,
+    /// The servers below this number are down.
+    first_up: usize,
     now: u32,
     /// The number of gets so far, from which their random numbers follow.
     gets: u64,
@@ -49,18 +49,27 @@ impl Cluster {
             all: vec![Replica::default(); keys * layout.replicas],
             replicas: layout.replicas as u32,
             has_local_reads: layout.has_local_reads,
+            first_up: 0,
             now: 0,
             gets: 0,
         }
     }
 
-    fn places(&self, key: u32) -> Range<u32> {
-        key * self.replicas..(key + 1) * self.replicas
+    /// The places of the key's replicas on the servers that are up, each with the number of its server.
+    ///
+    /// Keys are dealt out in turn. A hash would spread the few keys of a miniature less evenly than those of real servers.
+    fn places(&self, key: u32) -> impl Iterator<Item = (u32, usize)> + use<> {
+        let first_place = key * self.replicas;
+        let servers = self.servers.len() as u32;
+        let first_up = self.first_up;
+        (0..self.replicas)
+            .map(move |replica| (first_place + replica, ((key + replica) % servers) as usize))
+            .filter(move |(_, server)| *server >= first_up)
     }
 
-    /// Keys are dealt out in turn. A hash would spread the few keys of a miniature less evenly than those of real servers.
-    fn server_of(&self, place: u32) -> usize {
-        (place / self.replicas + place % self.replicas) as usize % self.servers.len()
+    /// Takes the first server down. Its clients move to the other machines, and no server takes over its replicas.
+    pub(crate) fn stop_one(&mut self) {
+        self.first_up = 1;
     }
 
     /// Sets the time in seconds.
@@ -75,18 +84,19 @@ impl Cluster {
     /// How many servers hold the key.
     pub(crate) fn holders(&self, key: u32) -> usize {
         let places = self.places(key);
-        places.filter(|place| self.all[*place as usize].is_held()).count()
+        places
+            .filter(|(place, _)| self.all[*place as usize].is_held())
+            .count()
     }
 
     /// A client on any machine reads the key. Returns whether it gets a hit.
     pub(crate) fn get(&mut self, key: u32) -> bool {
         self.gets += 1;
         let mut random = mix(self.gets);
-        let machine = (random % self.servers.len() as u64) as usize;
+        let machines_up = (self.servers.len() - self.first_up).max(1);
+        let machine = self.first_up + (random % machines_up as u64) as usize;
         let local = match self.has_local_reads {
-            true => self
-                .places(key)
-                .position(|place| self.server_of(place) == machine),
+            true => self.places(key).position(|(_, server)| server == machine),
             false => None,
         };
         let draw = || {
@@ -97,30 +107,26 @@ impl Cluster {
     }
 
     pub(crate) fn store(&mut self, key: u32, bytes: u32, expires: u32) {
-        for place in self.places(key) {
-            let server = self.server_of(place);
+        for (place, server) in self.places(key) {
             self.servers[server].store(&mut self.all, place, bytes, expires);
         }
     }
 
     /// Adds an item from before the trace.
     pub(crate) fn inherit(&mut self, key: u32, bytes: u32) {
-        for place in self.places(key) {
-            let server = self.server_of(place);
+        for (place, server) in self.places(key) {
             self.servers[server].inherit(&mut self.all, place, bytes);
         }
     }
 
     pub(crate) fn touch(&mut self, key: u32, expires: u32) {
-        for place in self.places(key) {
-            let server = self.server_of(place);
+        for (place, server) in self.places(key) {
             self.servers[server].set_expiry(&mut self.all[place as usize], place, expires);
         }
     }
 
     pub(crate) fn delete(&mut self, key: u32) {
-        for place in self.places(key) {
-            let server = self.server_of(place);
+        for (place, server) in self.places(key) {
             self.servers[server].delete(&mut self.all[place as usize]);
         }
     }
@@ -135,9 +141,8 @@ struct OfKey<'c> {
 impl OfKey<'_> {
     /// The place of a replica, and the number of its server.
     fn locate(&self, replica: usize) -> (u32, usize) {
-        let place = self.cluster.places(self.key).nth(replica);
-        let place = place.expect("the replica is below the count");
-        (place, self.cluster.server_of(place))
+        let found = self.cluster.places(self.key).nth(replica);
+        found.expect("the replica is below the count")
     }
 }
 

@@ -37,6 +37,27 @@ pub struct Shift {
     pub above: f64,
 }
 
+impl Shift {
+    /// The lower of two changes, neither of which is known exactly.
+    fn min(self, other: Self) -> Self {
+        let change = self.change.min(other.change);
+        let lowest = (self.change - self.below).min(other.change - other.below);
+        let highest = (self.change + self.above).min(other.change + other.above);
+        Self {
+            change,
+            below: change - lowest,
+            above: highest - change,
+        }
+    }
+}
+
+/// Which servers are up during the measured gets of a replay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Up {
+    All,
+    AllButFirst,
+}
+
 /// The measured gets of one replay.
 #[derive(Debug)]
 struct Outcome {
@@ -130,7 +151,7 @@ impl Replay {
             return None;
         }
         let unread = unread_items(&trace, &present, scale(&trace));
-        let today = run(&trace, &present, unread, &present.layout);
+        let today = run(&trace, &present, unread, &present.layout, Up::All);
         let mut replay = Self {
             trace,
             present,
@@ -159,7 +180,7 @@ impl Replay {
                 .collect(),
             ..*layout
         };
-        run(&self.trace, &self.present, self.unread, &crowded).all_misses() - outcome.all_misses()
+        run(&self.trace, &self.present, self.unread, &crowded, Up::All).all_misses() - outcome.all_misses()
     }
 
     /// The number of requests that each layout replays.
@@ -186,6 +207,12 @@ impl Replay {
         (real - self.today.all_misses()).abs()
     }
 
+    /// The hits that `then` has more than the present layout, and their margin.
+    fn gain(&self, then: &Outcome) -> (f64, f64) {
+        let by_key = self.today.misses.iter().zip(&then.misses);
+        sum_and_margin(by_key.map(|(today, then)| f64::from(*today) - f64::from(*then)))
+    }
+
     /// What `layout` changes once the cache has settled.
     #[must_use]
     pub fn with(&self, layout: &Layout) -> Shift {
@@ -193,10 +220,8 @@ impl Replay {
         if *layout == self.present.layout || growth >= 1.0 && !self.present.has_evicted {
             return Shift::default();
         }
-        let then = run(&self.trace, &self.present, self.unread, layout);
-        let by_key = self.today.misses.iter().zip(&then.misses);
-        let (gained, chance) =
-            sum_and_margin(by_key.map(|(today, then)| f64::from(*today) - f64::from(*then)));
+        let then = run(&self.trace, &self.present, self.unread, layout, Up::All);
+        let (gained, chance) = self.gain(&then);
         let crowding = self.crowding(layout, &then) - self.crowding_today;
         let margin = chance.hypot(crowding).hypot(self.error());
         // The trace does not show when a key was last used before its first step, so that get can go either way.
@@ -226,21 +251,34 @@ impl Replay {
         }
     }
 
-    /// What the loss of one server changes at first, if keys have several replicas: it takes along the items that the
-    /// others have evicted.
+    /// What the loss of one server changes, if keys have several replicas: in the first moment, or while it stays down if
+    /// that is worse.
     #[must_use]
     pub fn without_one_server(&self) -> Shift {
         if !self.present.has_evicted {
             return Shift::default();
         }
+        // The server takes along the items that the others have evicted.
+        let servers = self.present.layout.capacities_bytes.len() as f64;
         let (lone, chance) = sum_and_margin(self.today.lone_hits.iter().copied().map(f64::from));
-        let weight = self.weight() / self.present.layout.capacities_bytes.len() as f64;
         // The replay has given all replicas to the items from before the trace.
+        let doubtful = self.today.inherited_hits;
+        let at_first = self.loss(lone, chance, doubtful, self.weight() / servers);
+        // The others then store those items again, and evict others for them.
+        let layout = &self.present.layout;
+        let then = run(&self.trace, &self.present, self.unread, layout, Up::AllButFirst);
+        let (gained, chance) = self.gain(&then);
+        let later = self.loss((-gained).max(0.0), chance, 0.0, self.weight());
+        at_first.min(later)
+    }
+
+    /// A loss of `hits`, give or take `chance`, and of up to `doubtful` more. Each has the share `weight` of all gets.
+    fn loss(&self, hits: f64, chance: f64, doubtful: f64, weight: f64) -> Shift {
         let margin = chance.hypot(self.error());
         Shift {
-            change: -lone * weight,
-            below: (margin + self.today.inherited_hits) * weight,
-            above: margin.min(lone) * weight,
+            change: -hits * weight,
+            below: (margin + doubtful) * weight,
+            above: margin.min(hits) * weight,
         }
     }
 }
@@ -251,7 +289,13 @@ fn scale(trace: &Trace) -> f64 {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "keys are limited")]
-fn run(trace: &Trace, present: &Present, (unread, unread_bytes): (u32, u32), layout: &Layout) -> Outcome {
+fn run(
+    trace: &Trace,
+    present: &Present,
+    (unread, unread_bytes): (u32, u32),
+    layout: &Layout,
+    up: Up,
+) -> Outcome {
     let mut cluster = Cluster::new(layout, scale(trace), trace.keys + unread as usize);
     // Smaller servers would have had a part of the old items. The unread ones are the first to be evicted.
     let kept = layout.room_bytes() * present.layout.replicas as f64 / present.held_bytes.max(1.0);
@@ -273,6 +317,9 @@ fn run(trace: &Trace, present: &Present, (unread, unread_bytes): (u32, u32), lay
     };
     for (place, step) in trace.steps.iter().enumerate() {
         cluster.advance(step.seconds);
+        if up == Up::AllButFirst && place == trace.measured_from {
+            cluster.stop_one();
+        }
         match step.kind {
             Kind::Store => cluster.store(step.key, step.bytes, expires(step)),
             Kind::Touch => cluster.touch(step.key, expires(step)),

@@ -240,3 +240,46 @@ fn servers_keep_a_part_of_a_loop_that_is_far_longer_than_their_memory() {
     }
     assert!(hits > 0.25, "{hits}");
 }
+
+#[test]
+fn a_loop_that_fits_only_on_all_servers_loses_more_than_the_items_of_a_stopped_one() {
+    const LOOP_KEYS: u32 = 900;
+    const LOGGED_READS: u32 = 24 * LOOP_KEYS;
+    let small = Layout {
+        capacities_bytes: vec![480.0 * f64::from(footprint(BYTES)); 3],
+        ..layout(3, 1.0, 2)
+    };
+    let mut cluster = Cluster::new(&small, 1.0, LOOP_KEYS as usize);
+    let mut log = Log::new(100_000);
+    let mut misses_while_down = 0.0;
+    for read in 0..2 * LOGGED_READS {
+        if read == LOGGED_READS {
+            cluster.stop_one();
+        }
+        let key = read % LOOP_KEYS;
+        let request = |kind| Request::new(mix(key.into()), kind, BYTES as usize, None, read.into());
+        let mut requests = vec![request(Kind::Hit)];
+        if !cluster.get(key) {
+            cluster.store(key, BYTES, NEVER);
+            requests = vec![request(Kind::Miss), request(Kind::Store)];
+            misses_while_down += f64::from(read >= LOGGED_READS);
+        }
+        if read < LOGGED_READS {
+            log.add(&requests, 1, 0);
+        }
+    }
+    let present = Present {
+        held_bytes: small.capacities_bytes.iter().sum(),
+        held_items: 3.0 * 480.0,
+        layout: small,
+        has_evicted: true,
+    };
+    let replay = Replay::new(vec![log.excerpt(100_000, LOGGED_READS.into())], present).unwrap();
+    let shift = replay.without_one_server();
+    let lost = misses_while_down / f64::from(LOGGED_READS);
+    assert!(lost > 0.25, "{lost}");
+    assert!(
+        (shift.change + lost).abs() < 0.02,
+        "{shift:?}, but {lost} are lost"
+    );
+}
