@@ -136,7 +136,8 @@ impl<'a> Pair<'a> {
         pair
     }
 
-    fn between(with: &'a [Stretch], without: &'a [Stretch]) -> Self {
+    /// A pair without a correction for the simulation's error.
+    pub(crate) fn between(with: &'a [Stretch], without: &'a [Stretch]) -> Self {
         Self {
             with,
             without,

@@ -25,6 +25,35 @@ const HELPS: (f64, f64) = (0.25, 0.05);
 /// The TTL jitter that is simulated as a remedy for keys that all expire together.
 const JITTER: f64 = 0.3;
 
+/// What it means if a run's hit rate differs from that of its simulation before the first change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Baseline {
+    /// The simulation has an error, which lasts.
+    Settled,
+    /// The difference fades, so it must not be extended over the changes.
+    Unsettled,
+}
+
+impl Baseline {
+    /// A warm start compresses a long time into seconds, but keep-alives follow the clock. So the speed of the machine
+    /// decides which replicas full servers hold at first. That lasts at least until a server could have
+    /// replaced its items, for which it needs as many misses.
+    fn of(scenario: &Scenario, prepared: &Prepared, course: &Course, outcome: &Outcome) -> Self {
+        let has_keep_alives = scenario.cluster.has_copies() && scenario.cluster.node.program.is_none();
+        if prepared.warm_phase.is_none() || !has_keep_alives {
+            return Self::Settled;
+        }
+        let first_change = outcome.measured.events.iter().find(|event| event.is_change());
+        let before = 0..first_change.map_or(0, |event| event.at_get);
+        let misses = sum(&course.stretches, &before, |stretch| stretch.gets - stretch.hits);
+        let items_per_server = outcome.nodes.iter().map(|row| row.items).max().unwrap_or(0);
+        match misses < items_per_server as f64 {
+            true => Self::Unsettled,
+            false => Self::Settled,
+        }
+    }
+}
+
 /// Adds the cost of each cluster change, and the remedies that help, to a run's outcome.
 ///
 /// `course` belongs to the run itself. `predicted` is that of its simulation, and empty for a dry run.
@@ -65,9 +94,10 @@ fn price(
             judge_by_reasons(figures, predicted);
         }
     } else if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
-        judge(&mut outcome.measured, course, &without);
+        let baseline = Baseline::of(scenario, prepared, course, outcome);
+        judge(&mut outcome.measured, course, &without, baseline);
         if let Some(figures) = &mut outcome.predicted {
-            judge(figures, predicted, &without);
+            judge(figures, predicted, &without, Baseline::Settled);
         }
     }
 }
@@ -109,7 +139,7 @@ fn judge_by_reasons(run: &mut Figures, with: &Course) {
         .iter()
         .map(|stretch| charged(stretch).without_changes())
         .collect();
-    judge(run, with, &answered(&without));
+    judge(run, with, &answered(&without), Baseline::Settled);
 }
 
 /// Simulates the same requests without the cluster changes. Returns `None` if there are no changes.
@@ -131,7 +161,7 @@ fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> O
 
 /// Compares the runs with and without cluster changes. Each change is charged the hits lost from its start
 /// until the next change.
-fn judge(run: &mut Figures, with: &Course, without: &[Stretch]) {
+fn judge(run: &mut Figures, with: &Course, without: &[Stretch], baseline: Baseline) {
     let Some(first) = run.events.iter().find(|event| event.is_change()) else {
         return;
     };
@@ -157,7 +187,10 @@ fn judge(run: &mut Figures, with: &Course, without: &[Stretch]) {
     // A change that too few gets follow has no figures. Its cost counts for a neighbour, so the sum is complete.
     let later = changes.iter().skip(1).map(|event| began(event));
     let starts: Vec<u64> = [first].into_iter().chain(later).chain([u64::MAX]).collect();
-    let pair = Pair::new(&with.stretches, without, first);
+    let pair = match baseline {
+        Baseline::Settled => Pair::new(&with.stretches, without, first),
+        Baseline::Unsettled => Pair::between(&with.stretches, without),
+    };
     for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
         let (gets, after) = (ends[0]..ends[1], &mut event.after);
         pair.judge_back(gets.clone(), event.at_seconds, after);
@@ -405,12 +438,56 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
 
 #[cfg(test)]
 mod tests {
+    use super::price;
     use crate::measure::effect::Stretch;
     use crate::measure::metrics::{View, find};
-    use crate::measure::outcome::Outcome;
+    use crate::measure::outcome::{NodeRow, Outcome};
     use crate::report::end_card;
-    use crate::runner::{prepare, simulate};
+    use crate::runner::{Course, prepare, simulate, simulated};
     use crate::scenario::{Overrides, from_text};
+
+    #[test]
+    fn a_lead_or_a_lag_from_the_warm_start_of_replicas_is_not_charged_to_a_change() {
+        let text = r#"
+            name = "members"
+            cluster = { members = true, nodes = 3, node = { memory = "2MiB" } }
+            workload = { keys = 4_000, popularity = { dist = "zipf", alpha = 0.9 }, value_size = 1000 }
+            load = { rate = 1000 }
+            phase = [
+                { name = "fill", kind = "warmup", until = "steady", max = "20s" },
+                { name = "steady", kind = "baseline", duration = "5s" },
+                { name = "after", kind = "measure", duration = "20s" },
+            ]
+            event = [{ at = "after", do = "stop_node", node = "node1", down = "2s" }]
+            "#;
+        let scenario = from_text("members.toml", text, &Overrides::default()).unwrap();
+        let prepared = prepare(&scenario).unwrap();
+        // The run has this many more hits than its simulation in each 1,000 gets before the change.
+        let extra_reads = |lead: i64| {
+            let (mut result, _, mut course) = simulated(&scenario, &prepared, Vec::new()).unwrap();
+            let change = result.outcome.measured.events[0].at_get;
+            for stretch in &mut course.stretches {
+                if stretch.first_get + stretch.gets < change && stretch.gets >= 500 {
+                    stretch.hits = stretch.hits.saturating_add_signed(lead);
+                }
+            }
+            result.outcome.nodes.push(NodeRow {
+                items: 2_000,
+                ..NodeRow::default()
+            });
+            price(
+                &scenario,
+                &prepared,
+                &course,
+                &Course::default(),
+                &mut result.outcome,
+            );
+            result.outcome.measured.events[0].after.extra_reads.unwrap()
+        };
+        let simulated_reads = extra_reads(0);
+        assert!(simulated_reads > 0.0);
+        assert_eq!([extra_reads(15), extra_reads(-15)], [simulated_reads; 2]);
+    }
 
     /// Simulates `event` on a full cache: `nodes` servers of 1 MiB each, for 4 MB of items.
     fn full(nodes: u32, warm: bool, event: &str) -> Outcome {
