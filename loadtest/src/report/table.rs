@@ -200,7 +200,7 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         let word: String = word.chars().filter(|c| !c.is_control()).collect();
-        let is_unit = UNITS.contains(&word.trim_end_matches(['.', ',']));
+        let is_unit = UNITS.contains(&word.trim_end_matches(['.', ',', ')']));
         match words.last_mut() {
             Some(number) if is_unit && number.ends_with(|c: char| c.is_ascii_digit()) => {
                 *number += &format!(" {word}")
@@ -226,7 +226,12 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, Row, Table};
+    use super::{Cell, Row, Table, wrapped};
+
+    #[test]
+    fn a_number_keeps_its_unit_before_a_bracket() {
+        assert_eq!(wrapped("(86 to 88 %).", 10), ["(86 to", "88 %)."]);
+    }
 
     #[test]
     fn a_table_fits_a_terminal_and_leaves_out_what_is_quiet() {
