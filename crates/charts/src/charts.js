@@ -238,7 +238,7 @@ const chart = (() => {
       const taken = [], urgency = ({ tone }) => ({ bad: 2, warn: 1 })[tone] || 0;
       const placeMark = (mark) => {
         if (self.spec.small || self.spec.compact) return [mark, null, 0];
-        const place = x(mark.at), text = part(svg, "text", { class: "mark" }, mark.text), room = width - 8;
+        const place = x(mark.at), text = part(svg, "text", { class: `mark ${mark.tone || ""}` }, mark.text), room = width - 8;
         for (let length = mark.text.length - 2; length > 0 && text.getComputedTextLength() > room; length -= 2) text.textContent = `${mark.text.slice(0, length).replace(/[\s:]*(about )?[\d,.]*$/, "")}…`;
         const size = text.getComputedTextLength() + 8;
         const near = marks.slice(marks.indexOf(mark) + 1).filter((other) => x(other.at) < place + size).length;

@@ -28,6 +28,8 @@ found.moments = [moment(80), moment(3725), moment(0)];
 const routine = (seconds) => ({ at: now - 2400 + seconds, text: "The change of servers is complete", tone: "good" });
 chart(hits, { ...all, marks: [...[-90, -60, -30].map(routine), marks[0], ...[30, 60].map(routine)], label: "Hit rate", unit: "percent", series: [{ name: "all", values: times.map(() => 1) }] });
 found.failure_has_label = [...hits.querySelectorAll("text.mark")].some((text) => text.textContent === marks[0].text);
+const looks = (tone) => [getComputedStyle(hits.querySelector(`line.mark.${tone}`)).strokeDasharray, getComputedStyle(hits.querySelector(`text.mark.${tone}`)).fill];
+found.failure_stands_out = looks("bad").map((look, i) => look !== looks("good")[i]);
 const lowest = (valueAt) => {
   chart(hits, { ...all, label: "Hit rate", unit: "percent", warmsUp: true, series: [{ name: "all", values: times.map((_, i) => valueAt(i)) }] });
   return parseFloat(hits.querySelector("line.grid + text").textContent);
@@ -74,6 +76,7 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         ("after_new_figures", serde_json::json!(3)),
         ("all", serde_json::json!(4)),
         ("failure_has_label", serde_json::json!(true)),
+        ("failure_stands_out", serde_json::json!([true, true])),
         ("axis_is_narrow", serde_json::json!([true, false])),
         ("shared_cursor", serde_json::json!("visible")),
         ("spans", serde_json::json!([[true, 0], [true, 0]])),
