@@ -132,6 +132,27 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
 
 #[test]
 #[ignore = "slow"]
+fn the_first_reads_after_a_restart_count_for_the_load() {
+    let mut site = Site::warm(&[1, 2, 3]);
+    site.hearth(2, "wait --safe --within 2m");
+    site.stop(&[2]);
+    site.boot(&[(2, "")]);
+    site.hearth(2, "wait --safe --within 2m");
+    let mut client = site.client(2);
+    for key in 0..50 {
+        client.get(&format!("page:{key}"));
+    }
+    eventually(TIMEOUT, "the member reports all its reads", || {
+        let text = scrape::get(site.admin(2).parse().expect("an address"), "/forecast").1;
+        let own = serde_json::from_str::<Value>(&text).unwrap_or_default();
+        (number(&own["pools"]["main"]["counted"]) >= 50.0)
+            .then_some(())
+            .ok_or(text)
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_scenario_of_members_starts_hearth_serve_and_follows_its_events() {
     let site = Site::new(&[]);
     let scenario = r#"name = "members"

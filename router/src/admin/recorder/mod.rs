@@ -152,6 +152,8 @@ impl Recorder {
             prefixes: [].into(),
         };
         recorder.readings.lock().add(at_start);
+        // After a quick restart, the history is not due for up to ten seconds. The reads of that time must count too.
+        recorder.outlook.take_reading(shared);
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder), Arc::clone(shared))));
         tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared), past));
         recorder
