@@ -119,6 +119,9 @@ impl Log {
         if self.requests.len() >= self.requests_max {
             self.requests.pop_front();
         }
+        // By doubling, the ring would outgrow its limit, and in time use all of that memory.
+        self.requests
+            .reserve_exact(self.requests_max.saturating_sub(self.requests.len()));
         let gets = std::mem::take(&mut self.gets);
         self.requests.push_back(Request { gets, ..request });
     }

@@ -123,13 +123,17 @@ impl Excerpt {
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (level, rest) = bytes.split_first()?;
         let (reach, rest) = rest.split_first_chunk()?;
-        let (requests, []) = rest.as_chunks() else {
+        let (written, []) = rest.as_chunks() else {
             return None;
         };
+        let mut requests = Vec::with_capacity(written.len());
+        for request in written {
+            requests.push(Request::read(request)?);
+        }
         Some(Self {
             level: *level,
             reach_millis: u32::from_le_bytes(*reach),
-            requests: requests.iter().map(Request::read).collect::<Option<_>>()?,
+            requests,
         })
     }
 }

@@ -4,7 +4,7 @@
 //! part of its get, and the replay makes it wherever the get misses.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BinaryHeap, HashMap, HashSet};
 
 use crate::request::{Excerpt, Kind, Request, thin_out};
 
@@ -47,42 +47,74 @@ struct Known {
     open_miss: Option<(u32, u32)>,
 }
 
-/// The requests that all excerpts cover, oldest first.
-fn merged(excerpts: Vec<Excerpt>, level: u32) -> Vec<Request> {
+/// Merges lists that are each in the order of `rank`, highest first. Sorting would take twice their memory again.
+fn merged<'r, L, R>(
+    lists: impl Iterator<Item = L>,
+    rank: fn(&Request) -> R,
+) -> impl Iterator<Item = &'r Request>
+where
+    L: Iterator<Item = &'r Request>,
+    R: Ord,
+{
+    let mut lists = Vec::from_iter(lists.map(Iterator::peekable));
+    let mut heads = BinaryHeap::new();
+    for (number, list) in lists.iter_mut().enumerate() {
+        heads.extend(list.peek().map(|request| (rank(request), number)));
+    }
+    std::iter::from_fn(move || {
+        let (_, number) = heads.pop()?;
+        let request = lists[number].next();
+        heads.extend(lists[number].peek().map(|next| (rank(next), number)));
+        request
+    })
+}
+
+/// Keeps the requests of the sample `level`, for the time that all excerpts cover and in which there are at most
+/// [`KEYS_MAX`] keys. Returns about how many keys those have.
+fn trim(excerpts: &mut [Excerpt], level: u32) -> usize {
     let reach = excerpts.iter().map(|excerpt| excerpt.reach_millis).min();
-    let mut all = Vec::with_capacity(excerpts.iter().map(|excerpt| excerpt.requests.len()).sum());
-    for Excerpt { mut requests, .. } in excerpts {
+    for Excerpt { requests, .. } in &mut *excerpts {
         requests.retain(|request| Some(request.millis) <= reach);
-        let left_over = thin_out(&mut requests, |request| request.is_in(level));
+        let left_over = thin_out(requests, |request| request.is_in(level));
         if let Some(last) = requests.last_mut() {
             last.gets = last.gets.saturating_add(left_over);
         }
-        all.append(&mut requests);
     }
-    all.sort_by_key(|request| Reverse(request.millis));
     let mut keys = HashSet::new();
-    let too_many = all
-        .iter()
-        .rposition(|request| keys.insert(request.key) && keys.len() > KEYS_MAX);
-    all.drain(..too_many.map_or(0, |place| place + 1));
-    all
+    let newest_first = excerpts.iter().map(|excerpt| excerpt.requests.iter().rev());
+    let too_old_millis = merged(newest_first, |request| Reverse(request.millis))
+        .find(|request| keys.insert(request.key) && keys.len() > KEYS_MAX)
+        .map(|request| request.millis);
+    if let Some(too_old_millis) = too_old_millis {
+        for excerpt in excerpts {
+            excerpt.requests.retain(|request| request.millis < too_old_millis);
+        }
+    }
+    keys.len()
 }
 
 impl Trace {
     /// The sample is that of the smallest excerpt, or of `level_min`.
     #[expect(clippy::cast_possible_truncation, reason = "keys and steps are limited")]
-    pub(crate) fn new(excerpts: Vec<Excerpt>, level_min: u32) -> Self {
+    pub(crate) fn new(mut excerpts: Vec<Excerpt>, level_min: u32) -> Self {
         let levels = excerpts.iter().map(|excerpt| u32::from(excerpt.level));
         let level = levels.fold(level_min, u32::max);
-        let requests = merged(excerpts, level);
-        let oldest = requests.first().map_or(0, |request| request.millis);
-        let half = requests.len() / 2;
-        let mut known: HashMap<u32, Known> = HashMap::new();
-        let mut steps: Vec<Step> = Vec::with_capacity(requests.len());
+        let keys = trim(&mut excerpts, level);
+        let count: usize = excerpts.iter().map(|excerpt| excerpt.requests.len()).sum();
+        let oldest_first = excerpts.iter().map(|excerpt| excerpt.requests.iter());
+        let mut requests = merged(oldest_first, |request| request.millis).peekable();
+        let oldest = requests.peek().map_or(0, |request| request.millis);
+        let half = count / 2;
+        let mut known: HashMap<u32, Known> = HashMap::with_capacity(keys);
+        let mut steps: Vec<Step> = Vec::with_capacity(count);
         let mut measured_from = 0;
-        for (place, request) in requests.iter().enumerate() {
+        let mut measured_gets = 0.0;
+        for (place, request) in requests.enumerate() {
             if place == half {
                 measured_from = steps.len();
+            }
+            if place >= half {
+                measured_gets += f64::from(request.gets);
             }
             let number = known.len() as u32;
             let key = known.entry(request.key).or_insert(Known {
@@ -93,7 +125,7 @@ impl Trace {
                 key: key.number,
                 kind: request.kind,
                 is_first: key.number == number,
-                seconds: (oldest - request.millis) / 1000,
+                seconds: oldest.saturating_sub(request.millis) / 1000,
                 bytes: request.bytes,
                 ttl_seconds: request.ttl_seconds,
             };
@@ -115,7 +147,7 @@ impl Trace {
                     key.bytes = request.bytes;
                     key.ttl_seconds = request.ttl_seconds;
                     if let Some((miss, millis)) = open_miss
-                        && millis - request.millis <= FILL_MILLIS
+                        && millis.saturating_sub(request.millis) <= FILL_MILLIS
                     {
                         let miss = &mut steps[miss as usize];
                         miss.bytes = request.bytes;
@@ -132,10 +164,7 @@ impl Trace {
             keys: known.len(),
             steps,
             measured_from,
-            measured_gets: requests[half..]
-                .iter()
-                .map(|request| f64::from(request.gets))
-                .sum(),
+            measured_gets,
         }
     }
 

@@ -27,11 +27,11 @@ use crate::admin::reads::Reads;
 use crate::admin::recorder::Recorder;
 
 pub(in crate::admin) const PATH: &str = "/forecast/requests";
-/// The most requests of all routers in one replay.
-const REQUESTS_MAX: usize = 98_304;
+/// The most requests of all routers in one replay. This limits its memory, which `tests/bench/forecast-cost` measures.
+const REQUESTS_MAX: usize = 49_152;
 /// The multiples of the memory for which `by_memory` has a hit rate.
 const MEMORIES: [f64; 12] = [0.125, 0.25, 0.375, 0.5, 0.75, 1.0, 1.25, 1.5, 1.75, 2.0, 3.0, 4.0];
-/// A prediction is cached for this time multiplied by the number of requests that it replayed, at most 50 s.
+/// A prediction is cached for this time multiplied by the number of requests that it replayed, at most 25 s.
 /// That limits the CPU time of replays, however often a dashboard polls.
 const REUSE_PER_REQUEST: Duration = Duration::from_micros(500);
 
