@@ -697,7 +697,7 @@ mod tests {
             ..Stretch::default()
         };
         let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
-        let with = crate::runner::Course {
+        let with = Course {
             stretches: with,
             ..Default::default()
         };
