@@ -40,6 +40,12 @@ fn the_model_of_writes_is_as_expected() {
 
 #[test]
 #[ignore = "needs rustc"]
+fn the_model_of_staged_writes_is_as_expected() {
+    explore("staged_writes", "2");
+}
+
+#[test]
+#[ignore = "needs rustc"]
 fn the_model_of_outages_is_as_expected() {
     explore("outages", "2");
 }
