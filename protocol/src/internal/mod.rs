@@ -1,5 +1,7 @@
 //! Items that only cross the crates of Hearth. They promise nothing.
 
+pub mod stage;
+
 /// Whether the byte is whitespace, as defined by C's `isspace`.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
