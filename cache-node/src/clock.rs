@@ -18,6 +18,7 @@ enum Kind {
         started: Instant,
         started_unix_millis: u64,
     },
+    /// The Unix time in milliseconds.
     Manual(Arc<AtomicU64>),
 }
 
@@ -40,13 +41,24 @@ impl Clock {
     /// Creates a test clock that only moves on [`advance`](Self::advance). Clones share the same time.
     #[must_use]
     pub fn manual(now: UnixSeconds) -> Self {
-        Self(Kind::Manual(Arc::new(AtomicU64::new(now.0))))
+        Self(Kind::Manual(Arc::new(AtomicU64::new(now.0.saturating_mul(1000)))))
     }
 
     /// Advances a manual clock. Has no effect on the system clock.
     pub fn advance(&self, seconds: u64) {
         if let Kind::Manual(now) = &self.0 {
-            now.fetch_add(seconds, Ordering::Relaxed);
+            now.fetch_add(seconds.saturating_mul(1000), Ordering::Relaxed);
+        }
+    }
+
+    /// Advances a manual clock to this Unix time, unless it is past it.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn advance_to(&self, time: Duration) {
+        if let Kind::Manual(now) = &self.0 {
+            now.fetch_max(
+                u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
+                Ordering::Relaxed,
+            );
         }
     }
 
@@ -61,7 +73,7 @@ impl Clock {
                 let millis = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
                 UnixSeconds(started_unix_millis.saturating_add(millis) / 1000)
             }
-            Kind::Manual(now) => UnixSeconds(now.load(Ordering::Relaxed)),
+            Kind::Manual(now) => UnixSeconds(now.load(Ordering::Relaxed) / 1000),
         }
     }
 
@@ -96,7 +108,7 @@ impl Clock {
                 started,
                 started_unix_millis,
             } => Duration::from_millis(*started_unix_millis) + started.elapsed(),
-            Kind::Manual(now) => Duration::from_secs(now.load(Ordering::Relaxed)),
+            Kind::Manual(now) => Duration::from_millis(now.load(Ordering::Relaxed)),
         }
     }
 }

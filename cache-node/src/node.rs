@@ -5,6 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use flash::{Flash, Locked, OpenError};
 use gossip::Membership;
@@ -99,6 +100,8 @@ pub(crate) struct Node {
     pub(crate) listeners_paused: AtomicUsize,
     /// Set when shutdown begins. Health checks fail, and connections close after their pending requests.
     pub(crate) draining: AtomicBool,
+    /// Set a moment before that, so that the stages of replicated writes can end first.
+    pub(crate) declines_stages: AtomicBool,
     /// The counter values at the last `stats reset`.
     baseline: Mutex<Totals>,
 }
@@ -270,6 +273,7 @@ impl Node {
             memory_kicks: AtomicU64::new(0),
             listeners_paused: AtomicUsize::new(0),
             draining: AtomicBool::new(false),
+            declines_stages: AtomicBool::new(false),
             baseline: Mutex::default(),
             additions: Additions::default(),
             config,
@@ -301,6 +305,7 @@ impl Node {
     pub(crate) fn save_at(&self, moment: Moment) -> Result<(), NodeError> {
         if self.flash.is_some() || self.directory.is_some() {
             self.forgetting.finish(&self.store, self.flash.as_deref());
+            self.store.delete_staged_keys(self.store.seconds(self.now()));
         }
         let items = (&self.store, self.flash.as_deref(), self.directory.as_ref());
         let saved_at = UnixSeconds(moment.wall);
@@ -318,6 +323,31 @@ impl Node {
     /// `-X` and `-F`.
     pub(crate) fn takes_selections(&self) -> bool {
         self.config.dump_enabled && self.config.flush_enabled
+    }
+
+    /// Whether the options allow staged writes. With `-M`, a commit could find no memory, and with `-X`, routers could not
+    /// list abandoned stages.
+    pub(crate) fn has_stages(&self) -> bool {
+        self.config.evict && self.config.dump_enabled
+    }
+
+    pub(crate) fn takes_stages(&self) -> bool {
+        self.has_stages() && !self.declines_stages.load(Ordering::Relaxed)
+    }
+
+    /// The keys of the stages that are at least this old.
+    pub(crate) fn staged_keys(&self, age: Duration) -> Vec<Vec<u8>> {
+        let now = self.precise_time();
+        let stages = self.store.stages(self.store.seconds(self.now())).into_iter();
+        stages
+            .filter(|(_, since)| *since + age <= now)
+            .map(|(key, _)| key)
+            .collect()
+    }
+
+    /// The Unix time with its fraction of a second. Unlike [`Self::now`], it reads the clock.
+    pub(crate) fn precise_time(&self) -> Duration {
+        self.clock.since_epoch()
     }
 
     /// Does one step of removing the items that `hearth forget` has hidden. Returns false if no order is unfinished.
@@ -418,7 +448,7 @@ impl Node {
         now
     }
 
-    pub(crate) fn part_of_second(&self) -> Option<std::time::Duration> {
+    pub(crate) fn part_of_second(&self) -> Option<Duration> {
         self.clock.part_of_second()
     }
 

@@ -1,7 +1,9 @@
 //! A node without threads, sockets or files, for a simulation. It has the real sessions and the real store.
 
 use std::io::Write as _;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use protocol::UnixSeconds;
@@ -84,12 +86,29 @@ impl Process {
         process
     }
 
+    /// Moves the clock to this Unix time. [`Self::serve`] moves it only by whole seconds.
+    #[doc(hidden)]
+    pub fn advance_to(&mut self, time: Duration) {
+        self.clock.advance_to(time);
+    }
+
+    /// Takes no more staged writes, as at the start of an orderly stop. Returns whether any stage is left.
+    #[doc(hidden)]
+    pub fn decline_stages(&self) -> bool {
+        self.node.declines_stages.store(true, Ordering::Relaxed);
+        !self.node.staged_keys(Duration::ZERO).is_empty()
+    }
+
     /// Saves the items, as an orderly stop does. The process must serve nothing afterwards.
     pub fn save(&self) -> Saved {
         let store = &self.node.store;
         let (mut items, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
+        let staged = self.node.staged_keys(Duration::ZERO);
         while let Some(at) = cursor {
             cursor = store.scan(at, store.seconds(self.node.now()), &mut |key, item| {
+                if staged.iter().any(|staged| staged == key) {
+                    return;
+                }
                 let key = String::from_utf8_lossy(key);
                 let expires = item.expires.map_or(0, |at| store.unix_seconds(at).0);
                 let (length, flags, cas) = (item.value.len(), item.flags, item.cas());
@@ -118,7 +137,7 @@ impl Process {
         out: &mut BytesMut,
     ) -> Served {
         let node = &self.node;
-        self.clock.advance(now.0.saturating_sub(node.now().0));
+        self.clock.advance_to(Duration::from_secs(now.0));
         node.refresh_clock();
         // A real node removes forgotten items in the background.
         node.forget_some();

@@ -4,7 +4,7 @@ use protocol::internal::stored_number;
 use protocol::{ArithVerb, Exptime};
 
 use super::{Context, Found, Outcome, Status, assigned};
-use crate::store::{Change, NewItem, Read};
+use crate::store::{Change, Item, NewItem, Read};
 
 /// An increment or decrement request. Classic commands leave the meta-only fields unset.
 #[derive(Debug, Clone, Copy)]
@@ -25,15 +25,11 @@ pub(crate) struct Arith<'a> {
 }
 
 /// The number of digits of the largest `u64`.
-const DIGITS_MAX: usize = 20;
+pub(super) const DIGITS_MAX: usize = 20;
 
 /// Increments or decrements a value and returns the new number. The item keeps its flags, expiry and stale,
 /// win and fetched bits.
 pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64) {
-    let touch = request.touch.map(|exptime| cx.expires(exptime));
-    let initial = request
-        .initial
-        .map(|(number, exptime)| (number, cx.expires(exptime)));
     let read = if request.returns_cas {
         Read::WithCas
     } else {
@@ -42,49 +38,7 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
     let lookup = cx.store().lookup(request.key);
     let mut text = [b' '; DIGITS_MAX];
     let room = &mut text;
-    let done = cx.update(lookup, read, b"", move |item| {
-        let Some(item) = item else {
-            let Some((number, expires)) = initial else {
-                return (Change::Keep, (Outcome::of_read(None), 0));
-            };
-            let made = NewItem {
-                expires,
-                cas: assigned(request.assign),
-                ..NewItem::new(digits(number, 0, room))
-            };
-            let mut outcome = Outcome::of_read(None);
-            outcome.status = Status::Done;
-            return (Change::Put(made), (outcome, number));
-        };
-        let mut outcome = Outcome::of_read(Some(Found::of(&item)));
-        let mut refuse = |status| {
-            outcome.status = status;
-            (Change::Keep, (outcome, 0))
-        };
-        // Check in memcached's order: empty value, cas mismatch, non-numeric value.
-        let Some(old_text) = item.value.as_slice().filter(|value| !value.is_empty()) else {
-            return refuse(Status::NonNumeric);
-        };
-        let compared = request.compare.filter(|unique| *unique != 0);
-        if compared.is_some_and(|unique| unique != item.cas()) {
-            return refuse(Status::Exists);
-        }
-        let Some(old) = stored_number(old_text) else {
-            return refuse(Status::NonNumeric);
-        };
-        let new = apply(request.verb, old, request.delta);
-        let sum = NewItem {
-            flags: item.flags,
-            expires: touch.unwrap_or(item.expires),
-            cas: assigned(request.assign),
-            stale: item.stale,
-            win_sent: item.win_sent,
-            fetched: item.fetched,
-            ..NewItem::new(digits(new, old_text.len(), room))
-        };
-        (Change::Put(sum), (outcome, new))
-    });
-    let (outcome, number) = match done {
+    let (outcome, number) = match cx.update(lookup, read, b"", |item| decide(cx, request, item, room)) {
         Ok(done) => {
             let (outcome, number) = done.result;
             (
@@ -97,23 +51,79 @@ pub(crate) fn arith(cx: &mut Context<'_>, request: &Arith<'_>) -> (Outcome, u64)
         }
         Err(error) => return (cx.failed(error), 0),
     };
-    if outcome.status == Status::Done {
-        let made = initial.map(|(_, expires)| expires);
-        let expires = if outcome.found.is_some() { touch } else { made };
-        expires
-            .into_iter()
-            .for_each(|expires| cx.stored(request.key, expires));
+    let exptime = match outcome.found {
+        Some(_) => request.touch,
+        None => request.initial.map(|(_, exptime)| exptime),
+    };
+    if outcome.status == Status::Done
+        && let Some(exptime) = exptime
+    {
+        cx.stored(request.key, cx.expires(exptime));
     }
+    count(cx, request.verb, &outcome);
+    (outcome, number)
+}
+
+/// The change to `item`, the outcome, and the new number, whose digits are written into `room`.
+#[inline(always)]
+pub(super) fn decide<'r>(
+    cx: &Context<'_>,
+    request: &Arith<'_>,
+    item: Option<Item<'_>>,
+    room: &'r mut [u8; DIGITS_MAX],
+) -> (Change<'r>, (Outcome, u64)) {
+    let Some(item) = item else {
+        let Some((number, exptime)) = request.initial else {
+            return (Change::Keep, (Outcome::of_read(None), 0));
+        };
+        let made = NewItem {
+            expires: cx.expires(exptime),
+            cas: assigned(request.assign),
+            ..NewItem::new(digits(number, 0, room))
+        };
+        let mut outcome = Outcome::of_read(None);
+        outcome.status = Status::Done;
+        return (Change::Put(made), (outcome, number));
+    };
+    let mut outcome = Outcome::of_read(Some(Found::of(&item)));
+    let mut refuse = |status| {
+        outcome.status = status;
+        (Change::Keep, (outcome, 0))
+    };
+    // Check in memcached's order: empty value, cas mismatch, non-numeric value.
+    let Some(old_text) = item.value.as_slice().filter(|value| !value.is_empty()) else {
+        return refuse(Status::NonNumeric);
+    };
+    let compared = request.compare.filter(|unique| *unique != 0);
+    if compared.is_some_and(|unique| unique != item.cas()) {
+        return refuse(Status::Exists);
+    }
+    let Some(old) = stored_number(old_text) else {
+        return refuse(Status::NonNumeric);
+    };
+    let new = apply(request.verb, old, request.delta);
+    let sum = NewItem {
+        flags: item.flags,
+        expires: request.touch.map_or(item.expires, |exptime| cx.expires(exptime)),
+        cas: assigned(request.assign),
+        stale: item.stale,
+        win_sent: item.win_sent,
+        fetched: item.fetched,
+        ..NewItem::new(digits(new, old_text.len(), room))
+    };
+    (Change::Put(sum), (outcome, new))
+}
+
+pub(super) fn count(cx: &Context<'_>, verb: ArithVerb, outcome: &Outcome) {
     let counters = cx.counters;
-    let counter = match (request.verb, outcome.status, outcome.found) {
+    let counter = match (verb, outcome.status, outcome.found) {
         (ArithVerb::Incr, Status::Done, Some(_)) => &counters.incr_hits,
         (ArithVerb::Decr, Status::Done, Some(_)) => &counters.decr_hits,
         (ArithVerb::Incr, Status::NotFound, _) => &counters.incr_misses,
         (ArithVerb::Decr, Status::NotFound, _) => &counters.decr_misses,
-        _made_or_refused => return (outcome, number),
+        _made_or_refused => return,
     };
     counter.add(1);
-    (outcome, number)
 }
 
 /// Formats a number. As in memcached, a shorter number is padded with spaces to the old length, which clients

@@ -57,6 +57,13 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
         Ok(done) => done.result,
         Err(error) => return cx.failed(error),
     };
+    count(cx, lookup, request, &outcome);
+    outcome
+}
+
+/// Counts a delete, and notes it for the reasons of later misses.
+#[inline(always)]
+pub(super) fn count(cx: &Context<'_>, lookup: Lookup<'_>, request: &Delete<'_>, outcome: &Outcome) {
     cx.sample(lookup, Touch::Delete);
     // A router removes its empty claims with a condition. That deletes no value.
     let had_value = outcome.found.is_some_and(|found| found.len > 0);
@@ -71,7 +78,6 @@ pub(crate) fn delete(cx: &mut Context<'_>, request: &Delete<'_>) -> Outcome {
         Status::Done => cx.counters.delete_hits.add(1),
         _refused => cx.counters.delete_misses.add(1),
     }
-    outcome
 }
 
 /// Deletes an item without moving it from flash back into memory. The flash index holds neither the key nor the

@@ -5,7 +5,7 @@ use protocol::{Expiry, Exptime};
 
 use super::{Context, Found, Outcome, Status, assigned};
 use crate::reuse::Touch;
-use crate::store::{CasPatch, Change, Item, Lookup, NewItem, Patch, Read};
+use crate::store::{CasPatch, Change, Item, Lookup, NewItem, Patch, Read, Seconds};
 
 /// Looks up an item, passes it to `visit` on a hit, and counts the get.
 #[inline]
@@ -64,17 +64,27 @@ pub(crate) fn touch(
     cx.counters.cmd_touch.add(u64::from(!cx.must_wait()));
     match done {
         Ok(done) => {
-            let counter = if done.result.is_some() {
-                cx.stored_for(key, exptime, expires);
-                &cx.counters.touch_hits
-            } else {
-                cx.node.miss_reasons.examine(key, cx.at);
-                &cx.counters.touch_misses
-            };
-            counter.add(1);
-            Outcome::of_read(done.result)
+            let outcome = Outcome::of_read(done.result);
+            count_touch(cx, key, (exptime, expires), &outcome);
+            outcome
         }
         Err(error) => cx.failed(error),
+    }
+}
+
+/// Counts the hit or miss of a touch, and notes it for the reasons of later misses.
+pub(super) fn count_touch(
+    cx: &Context<'_>,
+    key: &[u8],
+    (exptime, expires): (Exptime, Option<Seconds>),
+    outcome: &Outcome,
+) {
+    if outcome.found.is_some() {
+        cx.stored_for(key, exptime, expires);
+        cx.counters.touch_hits.add(1);
+    } else {
+        cx.node.miss_reasons.examine(key, cx.at);
+        cx.counters.touch_misses.add(1);
     }
 }
 
@@ -183,7 +193,7 @@ enum FirstLookup {
     /// The item is stale and needs a lease. The fields hold its state before this lookup updated it.
     Stale {
         fetched: bool,
-        last_access: crate::store::Seconds,
+        last_access: Seconds,
     },
 }
 

@@ -6,6 +6,7 @@ mod arith;
 mod delete;
 mod get;
 mod put;
+pub(crate) mod stage;
 mod tiers;
 
 use std::cell::Cell;

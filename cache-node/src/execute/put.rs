@@ -33,12 +33,12 @@ pub(crate) struct Put<'a> {
 impl Put<'_> {
     /// Whether this is a plain set without a cas check.
     #[inline(always)]
-    fn is_unconditional(&self) -> bool {
+    pub(super) fn is_unconditional(&self) -> bool {
         self.mode == SetMode::Set && self.compare.is_none()
     }
 
     /// Whether this is an append or prepend.
-    fn extends(&self) -> bool {
+    pub(super) fn extends(&self) -> bool {
         matches!(self.mode, SetMode::Append | SetMode::Prepend)
     }
 
@@ -57,12 +57,18 @@ pub(crate) fn put(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
     }
 }
 
-fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
-    let expires = if request.is_unconditional() {
+/// The expiry of the item that the request stores. Only a plain set gets jitter.
+#[inline(always)]
+pub(super) fn expiry(cx: &mut Context<'_>, request: &Put<'_>) -> Option<Seconds> {
+    if request.is_unconditional() {
         cx.expires_with_jitter(request.exptime)
     } else {
         cx.expires(request.vivify.unwrap_or(request.exptime))
-    };
+    }
+}
+
+fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> Outcome {
+    let expires = expiry(cx, request);
     // An `add` that finds an existing item must not count as a read of that item.
     let read = match (request.mode, request.returns_cas) {
         (SetMode::Add, false) => Read::Peek,
@@ -127,6 +133,19 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
             return outcome;
         }
     };
+    count(cx, lookup, request, expires, &outcome);
+    outcome
+}
+
+/// Counts a store that has reached the item, and notes it for the reasons of later misses.
+#[inline(always)]
+pub(super) fn count(
+    cx: &Context<'_>,
+    lookup: Lookup<'_>,
+    request: &Put<'_>,
+    expires: Option<Seconds>,
+    outcome: &Outcome,
+) {
     cx.sample(lookup, Touch::Put);
     match outcome.found {
         _ if outcome.status != Status::Done => {}
@@ -149,7 +168,6 @@ fn put_from<const IS_UPLOAD: bool>(cx: &mut Context<'_>, request: &Put<'_>) -> O
         };
         counter.add(1);
     }
-    outcome
 }
 
 /// Stores the value of `cx.upload`.
@@ -186,7 +204,11 @@ fn whole<'a>(request: &Put<'a>, expires: Option<Seconds>) -> NewItem<'a> {
     }
 }
 
-fn decide<'a>(request: &Put<'a>, expires: Option<Seconds>, item: Option<&Item<'_>>) -> (Change<'a>, Status) {
+pub(super) fn decide<'a>(
+    request: &Put<'a>,
+    expires: Option<Seconds>,
+    item: Option<&Item<'_>>,
+) -> (Change<'a>, Status) {
     let whole = whole(request, expires);
     // Anything that is added to a router's placeholder would turn it into a value.
     let is_placeholder = |item: &Item<'_>| item.flags == protocol::CLAIM_FLAGS && item.value.is_empty();

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gossip::{GossipConfig, Membership, Role, Standing};
+use protocol::internal::stage::LEASE_TTL;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, timeout};
@@ -34,6 +35,8 @@ const MEMORY_REPORT: Duration = Duration::from_secs(10);
 
 /// How often a leaving node checks whether clients are still connected.
 const LEAVE_TICK: Duration = Duration::from_millis(100);
+/// How often a stopping node checks whether its stages have ended.
+const STAGES_TICK: Duration = Duration::from_millis(2);
 /// The minimum time that a leaving node serves. Routers act on a member list only after it has been stable
 /// for 10 s.
 const LEAVE_MIN: Duration = Duration::from_secs(12);
@@ -71,6 +74,10 @@ where
             }
             membership.end().await;
         }
+        tokio::select! {
+            () = finish_stages(&node) => {}
+            () = background(&node, &workers.retry_accept, recorder) => {}
+        }
         node.draining.store(true, Ordering::Relaxed);
         drain(&node, workers, hurry()).await;
         link::close_all(&node).await;
@@ -79,6 +86,17 @@ where
         }
         Ok(node)
     })
+}
+
+/// Takes no more staged writes, and gives the routers time to commit theirs. The keys of the remaining stages are not saved.
+async fn finish_stages(node: &Node) {
+    node.declines_stages.store(true, Ordering::Relaxed);
+    let have_ended = async {
+        while !node.staged_keys(Duration::ZERO).is_empty() {
+            sleep(STAGES_TICK).await;
+        }
+    };
+    let _some_remain = timeout(LEASE_TTL, have_ended).await;
 }
 
 fn runtime() -> io::Result<Runtime> {

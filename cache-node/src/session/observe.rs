@@ -39,6 +39,14 @@ impl Action {
             len: cx.value_len(put.data),
         }
     }
+
+    /// The same store with a value of this length.
+    pub(super) const fn with_len(mut self, value_len: usize) -> Self {
+        if let Self::Store { len, .. } = &mut self {
+            *len = value_len;
+        }
+        self
+    }
 }
 
 /// Reports a request's outcome, if watchers or `stats detail` are active.

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use protocol::internal::stage::{LEASE_TTL, STAT_OVERDUE, STAT_STAGES};
 
 use super::lines::{Lines, fields};
 use crate::config::OTHER_FILES;
@@ -67,6 +68,11 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     }
     if node.config.dump_enabled {
         lines.line("hearth_first_hits", 1);
+    }
+    if node.has_stages() {
+        lines
+            .line(STAT_STAGES, node.staged_keys(Duration::ZERO).len())
+            .line(STAT_OVERDUE, node.staged_keys(LEASE_TTL).len());
     }
     // Routers would take each refused command in `cmd_flush` for a loss of all items.
     if !node.config.flush_enabled {

@@ -10,6 +10,7 @@ mod general;
 mod lines;
 mod sample;
 mod settings;
+mod stages;
 
 use bytes::BytesMut;
 
@@ -27,6 +28,7 @@ pub(crate) fn group(node: &Node, name: &[u8], out: &mut BytesMut) -> bool {
         b"slabs" => classes::slabs(node, out),
         b"settings" => settings::settings(node, out),
         b"forecast" => forecast::forecast(node, out),
+        b"stages" if node.has_stages() => stages::overdue(node, out),
         b"extstore" => {
             if let Some(tier) = &node.flash {
                 flash::own(tier, &mut lines::Lines::new(out));

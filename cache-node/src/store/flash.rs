@@ -59,6 +59,9 @@ impl Store {
     ) -> Result<R, (Place, V)> {
         let lock = self.shard(key.hash);
         let mut shard = lock.lock();
+        if let Some(placeholder) = shard.shown_stage(key, now.0) {
+            return Ok(visit(Some(placeholder)));
+        }
         let Some(found) = shard.find_alive(key, now.0, true) else {
             let place = self.find_on_flash(key.key);
             drop(shard);

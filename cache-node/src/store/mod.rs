@@ -8,6 +8,7 @@ mod geometry;
 mod image;
 mod loan;
 mod shard;
+mod stages;
 mod staging;
 mod upload;
 mod waits;
@@ -33,9 +34,9 @@ pub use api::{
 use geometry::Geometry;
 pub(crate) use image::{Head, in_parallel};
 pub(crate) use loan::{Excerpts, Loan};
+pub(crate) use shard::{Adoption, RestoredShard, ShardReader, Sight, Tables, Ticket, Unstaged, was_read};
 pub use shard::{EvictionListener, Item, Value, Visit};
 use shard::{FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
-pub(crate) use shard::{RestoredShard, ShardReader, Tables, was_read};
 use staging::{Concatenation, Pin, Staging};
 pub(crate) use upload::Upload;
 pub(crate) use waits::Waits;
@@ -237,6 +238,9 @@ impl Store {
     ) -> R {
         let lock = self.shard(key.hash);
         let mut shard = lock.lock();
+        if let Some(placeholder) = shard.shown_stage(key, now.0) {
+            return visit(Some(placeholder));
+        }
         let Some(found) = shard.find_alive(key, now.0, true) else {
             drop(shard);
             return visit(None);
@@ -353,6 +357,10 @@ impl Store {
             let Some(shard) = guards[spot.guard].as_mut() else {
                 continue;
             };
+            if let Some(placeholder) = shard.shown_stage(key, now.0) {
+                visitor.visit(index, Some(placeholder));
+                continue;
+            }
             let near = spot.near.filter(|_| intact);
             match shard.seek(spot.line, near, key, now.0, true) {
                 LookupOutcome::Alive(found) => {

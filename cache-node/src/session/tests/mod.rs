@@ -11,6 +11,7 @@ mod in_use;
 mod limits;
 mod meta;
 mod selection;
+mod stages;
 mod stream;
 mod substitutes;
 

@@ -6,7 +6,7 @@ use protocol::encode::meta as encode;
 use protocol::meta::{ArithMode, Code, Debug, Flags, KeyScratch, MetaKey, SetMode};
 use protocol::{ArithVerb, Exptime, meta as asked};
 
-use super::failure_line;
+use super::classic::failure_line;
 use crate::execute::{self, Arith, Context, Delete, Lease, Outcome, Put, Status};
 use crate::session::Next;
 use crate::session::observe::{Action, report};
@@ -57,17 +57,7 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
         Status::Done if outcome.found.is_none() => hit(cx, out, request, None, outcome.cas, true),
         Status::Done => {}
         Status::NotFound if request.flags.quiet() => {}
-        Status::NotFound => {
-            encode::begin_reply(out, Code::En);
-            for flag in request.flags.iter() {
-                match flag.letter {
-                    b'O' => encode::flag_bytes(out, b'O', flag.arg),
-                    b'k' => encode::flag_key(out, request.key),
-                    _ => {}
-                }
-            }
-            encode::end(out);
-        }
+        Status::NotFound => miss(request, out),
         // memcached replies with a miss if it cannot create the item. An error is more informative and also
         // grants no lease.
         failure => {
@@ -76,6 +66,19 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
         }
     }
     None
+}
+
+/// Writes the reply to an `mg` miss.
+pub(super) fn miss(request: &asked::Get<'_>, out: &mut BytesMut) {
+    encode::begin_reply(out, Code::En);
+    for flag in request.flags.iter() {
+        match flag.letter {
+            b'O' => encode::flag_bytes(out, b'O', flag.arg),
+            b'k' => encode::flag_key(out, request.key),
+            _ => {}
+        }
+    }
+    encode::end(out);
 }
 
 /// Reads the opaque token `hearth.use.TURNS` or `hearth.use.TURNS.IDLE_SECONDS`. With it, a router passes the use of an item on
@@ -104,7 +107,7 @@ const LINE_ROOM: usize = 512;
 
 /// Writes the reply to an `mg` hit. If the request created the item, `item` is `None` and `made_cas` is its
 /// cas unique.
-fn hit(
+pub(super) fn hit(
     cx: &Context<'_>,
     out: &mut BytesMut,
     request: &asked::Get<'_>,
@@ -167,9 +170,21 @@ fn hit(
 /// Executes the meta set command `ms`.
 pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
-    let extends = matches!(request.mode, SetMode::Append | SetMode::Prepend);
-    let put = Put {
-        key: request.key.decode(&mut scratch).as_bytes(),
+    let put = put_of(request, &mut scratch);
+    let outcome = execute::put(cx, &put);
+    report(cx, put.key, || Action::of_put(cx, &put), &outcome);
+    reply_to_set(cx, request, &outcome, out);
+    None
+}
+
+const fn extends(request: &asked::Set<'_>) -> bool {
+    matches!(request.mode, SetMode::Append | SetMode::Prepend)
+}
+
+#[inline(always)]
+pub(super) fn put_of<'a>(request: &'a asked::Set<'_>, scratch: &'a mut KeyScratch) -> Put<'a> {
+    Put {
+        key: request.key.decode(scratch).as_bytes(),
         mode: request.mode,
         flags: request.client_flags,
         exptime: request.exptime,
@@ -177,14 +192,21 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
         compare: request.cas_compare,
         returns_cas: request.flags.has(b'c'),
         assign: request.cas_override,
-        vivify: request.vivify.filter(|_| extends),
+        vivify: if extends(request) { request.vivify } else { None },
         invalidate: request.invalidate,
-    };
-    let outcome = execute::put(cx, &put);
-    report(cx, put.key, || Action::of_put(cx, &put), &outcome);
+    }
+}
+
+#[inline(always)]
+pub(super) fn reply_to_set(
+    cx: &Context<'_>,
+    request: &asked::Set<'_>,
+    outcome: &Outcome,
+    out: &mut BytesMut,
+) {
     answer(
         out,
-        &outcome,
+        outcome,
         request.key,
         request.flags,
         |out, letter| match letter {
@@ -198,31 +220,21 @@ pub(super) fn set(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut Byte
                 },
             ),
             b's' => {
-                let before = outcome
-                    .found
-                    .filter(|_| extends && outcome.status == Status::Done);
-                let len = before.map_or(0, |found| found.len) + cx.value_len(request.data);
-                encode::flag_number(out, b's', len as u64);
+                let before = match outcome.found {
+                    Some(found) if extends(request) && outcome.status == Status::Done => found.len,
+                    _ => 0,
+                };
+                encode::flag_number(out, b's', (before + cx.value_len(request.data)) as u64);
             }
             _ => {}
         },
     );
-    None
 }
 
 /// Executes the meta delete command `md`.
 pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
-    let delete = Delete {
-        is_silent: false,
-        key: request.key.decode(&mut scratch).as_bytes(),
-        compare: request.cas_compare,
-        invalidate: request.invalidate,
-        remove_value: request.remove_value,
-        exptime: request.exptime,
-        flags: request.client_flags,
-        assign: request.cas_override,
-    };
+    let delete = delete_of(request, &mut scratch);
     let outcome = execute::delete(cx, &delete);
     // An item that is marked stale or emptied still exists, so report a change instead of a delete.
     let stays = request.invalidate || request.remove_value;
@@ -234,18 +246,43 @@ pub(super) fn delete(cx: &mut Context<'_>, request: &asked::Delete<'_>, out: &mu
         }
     };
     report(cx, delete.key, action, &outcome);
-    answer(out, &outcome, request.key, request.flags, |_out, _letter| {});
+    reply_to_delete(request, &outcome, out);
     None
+}
+
+pub(super) fn delete_of<'a>(request: &'a asked::Delete<'_>, scratch: &'a mut KeyScratch) -> Delete<'a> {
+    Delete {
+        is_silent: false,
+        key: request.key.decode(scratch).as_bytes(),
+        compare: request.cas_compare,
+        invalidate: request.invalidate,
+        remove_value: request.remove_value,
+        exptime: request.exptime,
+        flags: request.client_flags,
+        assign: request.cas_override,
+    }
+}
+
+pub(super) fn reply_to_delete(request: &asked::Delete<'_>, outcome: &Outcome, out: &mut BytesMut) {
+    answer(out, outcome, request.key, request.flags, |_out, _letter| {});
 }
 
 /// Executes the meta arithmetic command `ma`.
 pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut BytesMut) -> Option<Next> {
     let mut scratch = KeyScratch::new();
+    let arith = arith_of(request, &mut scratch);
+    let (outcome, number) = execute::arith(cx, &arith);
+    report(cx, arith.key, || Action::Change, &outcome);
+    reply_to_arith(cx, request, (&outcome, number), out);
+    None
+}
+
+pub(super) fn arith_of<'a>(request: &'a asked::Arith<'_>, scratch: &'a mut KeyScratch) -> Arith<'a> {
     let initial = request
         .vivify
         .map(|vivify| (request.initial, made_with(request.flags, request.exptime, vivify)));
-    let arith = Arith {
-        key: request.key.decode(&mut scratch).as_bytes(),
+    Arith {
+        key: request.key.decode(scratch).as_bytes(),
         verb: match request.mode {
             ArithMode::Incr => ArithVerb::Incr,
             ArithMode::Decr => ArithVerb::Decr,
@@ -256,16 +293,22 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
         returns_cas: request.flags.has(b'c'),
         touch: request.exptime,
         assign: request.cas_override,
-    };
-    let (outcome, number) = execute::arith(cx, &arith);
-    report(cx, arith.key, || Action::Change, &outcome);
+    }
+}
+
+pub(super) fn reply_to_arith(
+    cx: &Context<'_>,
+    request: &asked::Arith<'_>,
+    (outcome, number): (&Outcome, u64),
+    out: &mut BytesMut,
+) {
     let mut digits = itoa::Buffer::new();
     let value = request.flags.has(b'v').then(|| digits.format(number).as_bytes());
     let mut expires = outcome.found.and_then(|found| found.expires);
     let at_sign = |exptime: Option<Exptime>| exptime.map(|exptime| cx.expires(exptime));
     answer_with(
         out,
-        &outcome,
+        outcome,
         request.key,
         request.flags,
         value,
@@ -279,7 +322,6 @@ pub(super) fn arith(cx: &mut Context<'_>, request: &asked::Arith<'_>, out: &mut 
             _ => {}
         },
     );
-    None
 }
 
 /// Executes the meta debug command `me`, which returns an item's metadata in human-readable form.

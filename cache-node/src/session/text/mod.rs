@@ -1,24 +1,28 @@
 //! The text protocol, classic and meta: decodes requests, executes them and encodes the replies.
 
 mod admin;
+mod classic;
 mod hearth;
 mod meta;
 mod retrieve;
 mod selection;
+mod stage;
 
 use bytes::BytesMut;
 use login::text::{self, Attempt};
 use miss_reason::internal::Futile;
 use protocol::encode::response as reply;
-use protocol::meta::{KeyScratch, SetMode};
-use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step, Store, StoreVerb};
+use protocol::internal::stage::is_step;
+use protocol::meta::KeyScratch;
+use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step};
 use tracing::{Level, enabled, trace};
 
+use self::classic::{arith_of, put_of, status_line};
 use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
 use super::stream::{Handover, StreamRequest};
 use super::{Next, ServeOutcome, ServeState};
-use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
+use crate::execute::{self, Context, Delete, Outcome, Status};
 use crate::fencing::{Gate, Registration};
 use crate::store::Read;
 
@@ -396,16 +400,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
             (outcome, reply::TOUCHED)
         }
         Request::Arith(request) => {
-            let arith = Arith {
-                key: request.key.as_bytes(),
-                verb: request.verb,
-                delta: request.delta,
-                compare: None,
-                initial: None,
-                returns_cas: false,
-                touch: None,
-                assign: None,
-            };
+            let arith = arith_of(request);
             let (outcome, number) = execute::arith(cx, &arith);
             report(cx, arith.key, || Action::Change, &outcome);
             if outcome.status == Status::Done {
@@ -417,6 +412,10 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
             (outcome, b"")
         }
         Request::MetaGet(get) => return meta::get(cx, get, out),
+        Request::MetaSet(set) if is_step(set) => {
+            stage::answer(cx, set, out);
+            return None;
+        }
         Request::MetaSet(set) => return meta::set(cx, set, out),
         Request::MetaDelete(delete) => return meta::delete(cx, delete, out),
         Request::MetaArith(arith) => return meta::arith(cx, arith, out),
@@ -428,43 +427,7 @@ fn answer(cx: &mut Context<'_>, request: &Request<'_>, out: &mut BytesMut) -> Op
         other => return admin::answer(cx, other, out),
     };
     if !request.noreply() {
-        out.extend_from_slice(match outcome.status {
-            Status::Done => done,
-            Status::NotFound => reply::NOT_FOUND,
-            Status::Exists => reply::EXISTS,
-            Status::NotStored => reply::NOT_STORED,
-            failure => failure_line(failure),
-        });
+        out.extend_from_slice(status_line(outcome.status, done));
     }
     None
-}
-
-/// The error line for a non-numeric value, a value that is too large, or out of memory.
-fn failure_line(status: Status) -> &'static [u8] {
-    match status {
-        Status::NonNumeric => reply::NON_NUMERIC,
-        Status::TooLarge => reply::VALUE_TOO_LARGE,
-        _no_memory => reply::OUT_OF_MEMORY_STORING,
-    }
-}
-
-#[inline(always)]
-fn put_of<'a>(store: &Store<'a>) -> Put<'a> {
-    let (mode, compare) = match store.verb {
-        StoreVerb::Set => (SetMode::Set, None),
-        StoreVerb::Add => (SetMode::Add, None),
-        StoreVerb::Replace => (SetMode::Replace, None),
-        StoreVerb::Append => (SetMode::Append, None),
-        StoreVerb::Prepend => (SetMode::Prepend, None),
-        StoreVerb::Cas(unique) => (SetMode::Set, Some(unique)),
-    };
-    Put {
-        key: store.key.as_bytes(),
-        mode,
-        flags: store.flags,
-        exptime: store.exptime,
-        data: store.data,
-        compare,
-        ..Put::default()
-    }
 }

@@ -312,7 +312,7 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
 }
 
 #[inline(always)]
-fn value(cx: &Context<'_>, out: &mut BytesMut, key: &[u8], item: &Item<'_>, with_cas: bool) {
+pub(super) fn value(cx: &Context<'_>, out: &mut BytesMut, key: &[u8], item: &Item<'_>, with_cas: bool) {
     let cas = with_cas.then(|| item.cas());
     reply::value_header(out, key, item.flags, item.value.len(), cas);
     cx.append_value(item, out);

@@ -24,6 +24,7 @@ pub(super) struct Order {
 
 impl Shard {
     pub(in crate::store) fn begin_forgetting(&mut self, keys: Arc<Selector>) {
+        self.stages.drop_where(|key| keys.has(key));
         let written = AHashSet::new();
         self.orders.push(Order { keys, written });
     }

@@ -18,6 +18,7 @@ mod pieces;
 mod put;
 mod queue;
 mod segment;
+mod stages;
 mod tier;
 mod ttl_class;
 mod usage;
@@ -41,6 +42,7 @@ use self::item::{Header, PackedExpiry};
 use self::large::LargeTable;
 use self::loans::Loans;
 use self::segment::Log;
+use self::stages::Stages;
 use super::api::{Change, Lookup, Read, Seconds, StoreConfig, StoreCounters, StoreError, Updated};
 use super::geometry::Geometry;
 
@@ -50,6 +52,7 @@ pub(super) use self::item::Handle;
 pub(super) use self::loans::LentValue;
 pub(super) use self::pieces::PARTS_MAX;
 pub(super) use self::put::Staged;
+pub(crate) use self::stages::{Adoption, Committed, Sight, Ticket, Unstaged};
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
 pub use self::view::{EvictionListener, Item, Value, Visit};
@@ -80,6 +83,7 @@ pub(super) struct Shard {
     flush_at: Option<u32>,
     /// The orders to forget keys that are being carried out, oldest first.
     orders: Vec<Order>,
+    stages: Stages,
     hasher: RandomState,
     evict: bool,
     item_bytes_max: usize,
@@ -164,6 +168,7 @@ impl Shard {
             idle_times: IdleTimes::default(),
             flush_at: None,
             orders: Vec::new(),
+            stages: Stages::default(),
             hasher,
             evict: config.evict,
             item_bytes_max: usize::try_from(config.item_size_max_bytes).unwrap_or(usize::MAX),
@@ -341,6 +346,36 @@ impl Shard {
         staged: Option<Staged<'c>>,
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
+        if let Some(shown) = self.shown_stage(key, now.0) {
+            let apply = |shard: &mut Self, change| shard.replace_hidden(key, now, read, staged, change);
+            return self.update_staged(key, now, &shown, decide(Some(shown)), apply);
+        }
+        self.update_item(key, now, read, staged, decide)
+    }
+
+    /// Applies a change to the item that a stage hides. Returns its cas unique.
+    #[cold]
+    fn replace_hidden<'c>(
+        &mut self,
+        key: Lookup<'_>,
+        now: Seconds,
+        read: Read,
+        staged: Option<Staged<'c>>,
+        change: Change<'c>,
+    ) -> Result<u64, StoreError> {
+        let updated = self.update_item(key, now, read, staged, |_hidden| (change, ()))?;
+        Ok(updated.cas)
+    }
+
+    #[inline(always)]
+    fn update_item<'c, R>(
+        &mut self,
+        key: Lookup<'_>,
+        now: Seconds,
+        read: Read,
+        staged: Option<Staged<'c>>,
+        decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
+    ) -> Result<Updated<R>, StoreError> {
         let now = now.0;
         let reserve = self.ensure_reserve(now);
         let found = self.find_alive(key, now, false);
@@ -485,6 +520,7 @@ impl Shard {
                 tier.drives.remove_all();
             }
             self.log.flush(&mut self.arena);
+            self.stages.drop_where(|_| true);
             self.reclaim.restart_expiry_scan();
         }
     }
@@ -511,6 +547,9 @@ impl Shard {
         visit: &mut impl FnMut(&[u8], Item<'_>),
     ) -> Option<usize> {
         self.flush_if_due(now);
+        if from == 0 {
+            self.stages.scan(now, visit);
+        }
         self.index.scan(&self.arena, from, buckets, |slot, loc| {
             let found = FoundItem {
                 slot,

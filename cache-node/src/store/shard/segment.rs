@@ -331,6 +331,13 @@ impl Log {
         }
     }
 
+    /// Returns a cas unique for an item that is stored later, above `old` and all that clients have seen.
+    pub(super) fn reserve_cas(&mut self, old: u64) -> u64 {
+        let cas = self.told.max(old).max(self.cas_base).checked_add(1).unwrap_or(1);
+        self.note_cas_sent(cas);
+        cas
+    }
+
     /// Returns an upper bound for the cas uniques that this shard has derived from positions or sent to
     /// clients.
     pub(super) fn cas_max(&self, arena: &Arena) -> u64 {

@@ -167,6 +167,11 @@ impl Shard {
         Ok(cas)
     }
 
+    pub(super) fn is_on_flash(&self, key: Lookup<'_>) -> bool {
+        let tier = self.tier.as_ref();
+        tier.is_some_and(|tier| tier.drives.of(key.key).find(key.key).is_some())
+    }
+
     /// Invalidates the flash copy of a key that changed in memory.
     #[inline(always)]
     pub(super) fn forget_on_flash(&self, key: Lookup<'_>) {

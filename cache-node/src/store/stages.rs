@@ -1,0 +1,91 @@
+//! The store's interface to the stages of replicated writes. The module `shard::stages` has their rules.
+
+use std::time::Duration;
+
+use protocol::internal::stage::LEASE_TTL;
+
+use super::Store;
+use super::api::{Change, Lookup, Read, Seconds, Updated};
+use super::shard::{Adoption, Committed, Item, Sight, Ticket, Unstaged};
+
+impl Store {
+    /// Takes the lease with this name for the stage `id`, unless a router has it in any way.
+    pub(crate) fn take_lease(&self, name: Lookup<'_>, now: Seconds, id: u64) -> Result<(), Unstaged> {
+        let ttl = u32::try_from(LEASE_TTL.as_secs()).unwrap_or(u32::MAX);
+        let expires = Seconds(now.0.saturating_add(ttl));
+        self.shard(name.hash).lock().take_lease(name, now, id, expires)
+    }
+
+    /// Releases the lease with this name if the stage `id` has it.
+    pub(crate) fn release_lease(&self, name: Lookup<'_>, id: u64) {
+        self.shard(name.hash).lock().release_lease(name, id);
+    }
+
+    /// Keeps the change that `decide` returns as the key's stage, which hides the item. If the change `needs_item`, `decide`
+    /// gets its value in one slice.
+    pub(crate) fn stage<'c, R>(
+        &self,
+        key: Lookup<'_>,
+        now: Seconds,
+        (ticket, needs_item): (Ticket, bool),
+        decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
+    ) -> Result<Updated<R>, Unstaged> {
+        let mut shard = self.shard(key.hash).lock();
+        shard.stage(key, now, (ticket, needs_item), decide)
+    }
+
+    /// Applies the key's stage if it has this id. If there is no memory for its item, the key has none afterwards.
+    pub(crate) fn commit(
+        &self,
+        key: Lookup<'_>,
+        now: Seconds,
+        id: u64,
+        ttl: Option<u32>,
+    ) -> Option<Committed> {
+        self.shard(key.hash).lock().commit(key, now, id, ttl)
+    }
+
+    /// Drops the key's stage if it has this id. Returns false if a recovery has adopted it.
+    pub(crate) fn abort(&self, key: Lookup<'_>, id: u64) -> bool {
+        let mut shard = self.shard(key.hash).lock();
+        shard.abort(key, id);
+        !shard.was_adopted(id)
+    }
+
+    /// Gives the key's stage this id. `time` is that of the node's clock.
+    pub(crate) fn adopt(&self, key: Lookup<'_>, now: Seconds, id: u64, time: Duration) -> Adoption {
+        self.shard(key.hash).lock().adopt(key, now, id, time)
+    }
+
+    /// Reads the key for a get that may have `seen` a stage before. `visit` must not call the store.
+    pub(crate) fn read_past_stage<R>(
+        &self,
+        key: Lookup<'_>,
+        now: Seconds,
+        (read, seen): (Read, Option<u64>),
+        visit: impl FnOnce(Sight<'_>) -> R,
+    ) -> R {
+        let mut shard = self.shard(key.hash).lock();
+        shard.read_past_stage(key, now, (read, seen), visit)
+    }
+
+    /// The keys of the stages, each with the time at which it was prepared.
+    pub(crate) fn stages(&self, now: Seconds) -> Vec<(Vec<u8>, Duration)> {
+        let mut stages = Vec::new();
+        for shard in &self.shards {
+            let mut shard = shard.0.lock();
+            shard.for_each_stage(now, |key, since| stages.push((key.to_vec(), since)));
+        }
+        stages
+    }
+
+    /// Deletes the keys that have a stage. A saved store has no stages, and their items may be stale.
+    pub(crate) fn delete_staged_keys(&self, now: Seconds) {
+        for (key, _since) in self.stages(now) {
+            // A delete needs no memory, so it cannot fail.
+            let _deleted = self.update(self.lookup(&key), now, Read::Peek, b"", |_item| {
+                (Change::Delete, ())
+            });
+        }
+    }
+}
