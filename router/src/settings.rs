@@ -70,6 +70,8 @@ pub(crate) struct Settings {
     pub own_server: Option<Arc<dyn OwnServer>>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,
+    /// Whether the router may stage its own writes. It reads and recovers those of others in any case.
+    pub stages_writes: bool,
 }
 
 impl Settings {
@@ -128,6 +130,7 @@ impl Settings {
             options: shown_options(options, threads),
             member: line.host.as_ref().map(|host| host.presence.clone()),
             own_server: line.host.as_ref().and_then(|host| host.own_server.clone()),
+            stages_writes: line.stages_writes,
             needs_half: line.host.is_some()
                 && options.coordinator.is_some()
                 && (line.has_default_partition

@@ -70,7 +70,7 @@ pub mod internal {
     pub use crate::ledger::identity::{disown, former_ids, open_at, set_bulletin, succeed};
     pub use crate::notices::bulletin::Bulletin;
     pub use crate::pending::gate::{
-        RENEWAL_LATE_MAX, awaits_renewal, has_had_deletes_within, is_catching_up, may_need_refill,
+        RENEWAL_LATE_MAX, awaits_renewal, has_had_deletes_within, has_stages, is_catching_up, may_need_refill,
     };
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
     pub use crate::tasks::connections::{step_timed_out, withdraw_oldest};

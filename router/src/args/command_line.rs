@@ -9,7 +9,7 @@ use service::logins::without_login;
 
 use super::log::Format;
 use super::member::Host;
-use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
+use super::{LOG_FORMAT, NO_PLAIN_PORT, NO_STAGED_WRITES, Options, STRICT, command, mcrouter, values};
 
 /// All options of a router.
 #[derive(Debug, Clone)]
@@ -26,6 +26,8 @@ pub(crate) struct CommandLine {
     /// The same for `--on-partition`.
     pub has_default_partition: bool,
     pub log_format: Format,
+    /// False with `--no-staged-writes`.
+    pub stages_writes: bool,
     pub host: Option<Host>,
 }
 
@@ -38,6 +40,7 @@ impl From<Options> for CommandLine {
             has_default_tko: false,
             has_default_partition: false,
             log_format: Format::default(),
+            stages_writes: true,
             host: None,
             options,
         }
@@ -96,6 +99,7 @@ impl CommandLine {
             has_default_tko: is_default("timeouts_until_tko"),
             has_default_partition: is_default("on_partition"),
             log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
+            stages_writes: !matches.get_flag(NO_STAGED_WRITES),
             host: None,
         })
     }

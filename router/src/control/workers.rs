@@ -69,6 +69,13 @@ impl Workers {
         }
     }
 
+    /// Lets one worker recover the abandoned stages in these pools.
+    pub(super) fn sweep_stages(&self, pools: Vec<String>) {
+        if let Some(worker) = self.0.first() {
+            worker.send(Control::SweepStages(pools));
+        }
+    }
+
     /// The names of the servers that a request may reach, first choice first.
     pub(crate) async fn route(&self, op: Op, key: Vec<u8>) -> Option<Vec<String>> {
         let (answer, answered) = oneshot::channel();

@@ -12,6 +12,7 @@ pub(crate) mod pools;
 pub(crate) mod prefixes;
 pub(crate) mod recent;
 pub(crate) mod requests;
+pub(crate) mod write_paths;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -31,6 +32,7 @@ use servers::health::eject::Seen;
 use servers::server::Server;
 use service::counter::Counter;
 use service::histogram::Histogram;
+use write_paths::ByWritePath;
 
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
@@ -139,6 +141,7 @@ macro_rules! worker_counters {
             pub failures: ByError,
             /// The replies to meta gets, which do not name their keys. The servers' counters have the others.
             pub large_keys: LargeKeys,
+            pub write_paths: ByWritePath,
             $(#[doc = $about] pub $field: Counter,)+
         }
 
@@ -184,6 +187,8 @@ worker_counters! {
         "Keys that the router has checked for a stale value, because it had refused a set or delete";
     refused_deleted "router_refused_writes_deleted_total" []
         "Keys that the router has deleted, because they did not have the value of a refused write";
+    stages_recovered "router_stages_recovered_total" []
+        "Staged writes that this router has finished, because their own router had died or was paused";
     marker_failures "router_marker_failures_total" []
         "Times the marker of a key could not be read or changed. A stale set of the key may then pass";
     coalesced "router_coalesced_gets_total" ["coalesced_gets"]

@@ -4,6 +4,7 @@ use service::exposition::Exposition;
 use service::metrics;
 
 use crate::counters::pools::PoolSums;
+use crate::counters::write_paths::WritePath;
 use crate::shared::{PoolReplicas, Shared};
 
 pub(super) fn replicas(page: &mut Exposition, shared: &Shared, with_zones: &[(String, PoolSums)]) {
@@ -28,5 +29,15 @@ pub(super) fn replicas(page: &mut Exposition, shared: &Shared, with_zones: &[(St
             "Bytes of requests and replies between this router and the servers in its zone. Needs --zone";
         counter "router_pool_cross_zone_bytes_total" by "pool" = bytes(|sums| sums.cross_zone_bytes),
             "Bytes of requests and replies between this router and the servers in other zones. Needs --zone";
+    }
+    page.metric(
+        "router_replicated_writes_total",
+        "counter",
+        "Writes to pools with replicas, by path: staged in one round trip, or through a leader for this reason",
+    );
+    for write_path in WritePath::ALL {
+        let (path, reason) = write_path.labels();
+        let writes = shared.registry.sum(|worker| worker.write_paths.get(write_path));
+        page.record(&[("path", path), ("reason", reason)], writes);
     }
 }

@@ -12,6 +12,7 @@ use cache_node::simulated::{Connection, Process, Saved, Served};
 use host::simulation::{Listener, Machine, Stream, elapsed};
 use host::{clock, random};
 use protocol::UnixSeconds;
+use protocol::internal::stage::{LEASE_TTL, STAT_STAGES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
@@ -20,6 +21,7 @@ use tokio::time::sleep;
 use super::capacity::Capacity;
 use super::error_replies::Refusal;
 use super::plan::{ErrorReply, ServerKind};
+use super::stages::StageLog;
 
 pub(super) const PORT: u16 = 11211;
 const LONG_REPLY_BYTES: usize = 16 << 10;
@@ -32,7 +34,11 @@ const CRAWLER_PAUSE: Duration = Duration::from_millis(350);
 
 /// A handle to a simulated cache server's process. It is empty until the process has started.
 #[derive(Clone, Default)]
-pub(super) struct CacheServer(Rc<RefCell<Option<Process>>>, Rc<Cell<Option<ErrorReply>>>);
+pub(super) struct CacheServer {
+    process: Rc<RefCell<Option<Process>>>,
+    error: Rc<Cell<Option<ErrorReply>>>,
+    stages: Rc<StageLog>,
+}
 
 pub(super) struct Running {
     server: CacheServer,
@@ -63,15 +69,28 @@ fn ask(process: &mut Process, request: &str) -> BytesMut {
 }
 
 impl CacheServer {
-    pub(super) fn start(machine: Machine, kind: (ServerKind, Rc<Capacity>), saved: Option<Saved>) -> Self {
-        Self::start_with(machine, kind, move || {
+    /// A server that has yet to start.
+    pub(super) fn new(stages: &Rc<StageLog>) -> Self {
+        Self {
+            stages: Rc::clone(stages),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn start(
+        self,
+        machine: Machine,
+        kind: (ServerKind, Rc<Capacity>),
+        saved: Option<Saved>,
+    ) -> Self {
+        self.start_with(machine, kind, move || {
             Process::start(random::u64(), now(), saved.as_ref())
         })
     }
 
     /// Starts another application's server. It has run for an hour, and has its own values for the same keys.
     pub(super) fn start_foreign(machine: Machine, kind: ServerKind) -> Self {
-        Self::start_with(machine, (kind, Rc::default()), || {
+        Self::default().start_with(machine, (kind, Rc::default()), || {
             let mut process = Process::start(random::u64(), UnixSeconds(now().0 - 3600), None);
             for key in 0..FOREIGN_KEYS {
                 ask(&mut process, &format!("set row:{key} 0 0 6\r\ntheirs\r\n"));
@@ -82,20 +101,20 @@ impl CacheServer {
 
     /// Whether the server has all the items of [`Self::start_foreign`], or has not started.
     pub(super) fn has_foreign_items(&self) -> bool {
-        self.0.borrow_mut().as_mut().is_none_or(|process| {
+        self.process.borrow_mut().as_mut().is_none_or(|process| {
             (0..FOREIGN_KEYS)
                 .all(|key| ask(process, &format!("get row:{key}\r\n")).ends_with(b"theirs\r\nEND\r\n"))
         })
     }
 
     fn start_with(
+        self,
         machine: Machine,
         (kind, capacity): (ServerKind, Rc<Capacity>),
         start: impl FnOnce() -> Process + 'static,
     ) -> Self {
-        let server = Self::default();
-        machine.start(server.clone().run(PORT, (kind, capacity), start, |_| {}));
-        server
+        machine.start(self.clone().run(PORT, (kind, capacity), start, |_| {}));
+        self
     }
 
     /// Runs the server of a member, in the process of its router.
@@ -118,7 +137,7 @@ impl CacheServer {
     ) -> impl Future<Output = ()> {
         let (own, is_restart) = (self, elapsed() > FIRST_STARTS_WITHIN);
         async move {
-            own.0.replace(Some(start()));
+            own.process.replace(Some(start()));
             let running = Rc::new(Running {
                 server: own,
                 kind,
@@ -146,11 +165,25 @@ impl CacheServer {
 
     /// Begins or ends the answers with an error.
     pub(super) fn answer_with(&self, error: Option<ErrorReply>) {
-        self.1.set(error);
+        self.error.set(error);
+    }
+
+    /// Gives the staged writes time to end, as a node does at the start of an orderly stop.
+    pub(super) async fn finish_stages(&self) {
+        let deadline = elapsed() + LEASE_TTL;
+        let has_stages = || {
+            self.process
+                .borrow()
+                .as_ref()
+                .is_some_and(Process::decline_stages)
+        };
+        while has_stages() && elapsed() < deadline {
+            sleep(Duration::from_millis(2)).await;
+        }
     }
 
     pub(super) fn save(&self) -> Option<Saved> {
-        self.0.borrow().as_ref().map(Process::save)
+        self.process.borrow().as_ref().map(Process::save)
     }
 }
 
@@ -211,7 +244,7 @@ impl Running {
                 () = self.fenced.notified() => {}
             }
             if is_between_requests {
-                error = self.server.1.get();
+                error = self.server.error.get();
             }
             if random::below(4) == 0 {
                 yield_now().await;
@@ -284,12 +317,14 @@ impl Running {
         let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
         let is_list =
             self.kind == ServerKind::Memcached && input.starts_with(LIST) && !input.starts_with(EXACT_LIST);
-        let mut process = self.server.0.borrow_mut();
-        let served = process
-            .as_mut()
-            .expect("it runs")
-            .serve(connection, now(), input, out);
-        if is_stats {
+        let mut process = self.server.process.borrow_mut();
+        let is_for_lease = input.starts_with(b"ms hearth.turn.");
+        let process = process.as_mut().expect("it runs");
+        process.advance_to(clock::unix());
+        let served = process.serve(connection, now(), input, out);
+        if is_for_lease {
+            self.server.stages.note(&out[before..]);
+        } else if is_stats {
             let stats = out.split_off(before);
             out.extend_from_slice(self.own_stats(&String::from_utf8_lossy(&stats)).as_bytes());
         } else if is_list {
@@ -323,6 +358,9 @@ impl Running {
                     own += "STAT version 1.6.38\r\nSTAT libevent 2.1.12-stable\r\n";
                 }
                 Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
+                    own += line
+                }
+                Some(STAT_STAGES) if self.server.stages.is_on && self.kind != ServerKind::Memcached => {
                     own += line
                 }
                 Some(name) if name.starts_with("hearth_forg") && self.takes_selections => own += line,

@@ -313,7 +313,9 @@ impl Faults {
                 if world.cluster.server_kind == ServerKind::SavingNode =>
             {
                 let server = &world.servers[server];
-                let saved = server.process.borrow().save();
+                let process = server.process.borrow().clone();
+                process.finish_stages().await;
+                let saved = process.save();
                 has_saved = saved.is_some();
                 server.saved.borrow_mut().extend(saved);
             }

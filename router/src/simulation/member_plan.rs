@@ -10,6 +10,8 @@ use super::plan::End;
 pub(super) struct MemberPlan {
     pub seed: u64,
     pub members: usize,
+    /// Whether the servers stage writes.
+    pub stages: bool,
     pub join: Join,
     pub latency_max_ms: u64,
     pub events: Vec<MemberEvent>,
@@ -110,6 +112,7 @@ impl MemberPlan {
         Self {
             seed,
             members,
+            stages: super::stages::are_in_seed(seed),
             join,
             latency_max_ms,
             events: events.collect(),

@@ -55,7 +55,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(join: Join, dice: &mut Dice) -> Rc<Self> {
+    pub(super) fn new(join: Join, stages: bool, dice: &mut Dice) -> Rc<Self> {
         let cluster = Cluster {
             profile: FaultProfile::Storm,
             routers: ADDRESSES,
@@ -71,6 +71,7 @@ impl Site {
             router_dead_after: Duration::from_secs(60),
             sync: SyncPolicy::Each,
             clocks_differ_ms: dice.pick(&[0, 200]),
+            stages,
             ..Plan::draw(0).cluster
         };
         Rc::new(Self {
@@ -102,6 +103,7 @@ impl Site {
             hits: history.hits,
             lasted: elapsed(),
             fingerprint: fingerprint(),
+            stages: self.world.stages.counts.get(),
             ..Verdict::default()
         }
     }
@@ -166,7 +168,7 @@ impl Site {
     pub(super) fn boot(&self, address: usize, host: Host) {
         self.set_name(&host.name, Some(address));
         self.machine(address).set_disk_image(host.disk.clone());
-        let server = CacheServer::default();
+        let server = CacheServer::new(&self.world.stages);
         let start = MemberStart {
             name: host.name.clone(),
             join: host.join.clone(),

@@ -25,7 +25,7 @@ const SESSIONS: usize = 24;
 
 pub(super) async fn tell(plan: MemberPlan) -> Verdict {
     let mut dice = Dice(!plan.seed);
-    let site = Site::new(plan.join, &mut dice);
+    let site = Site::new(plan.join, plan.stages, &mut dice);
     let world = &site.world;
     if site.found(plan.members).await {
         for _ in 0..3 {

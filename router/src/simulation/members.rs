@@ -8,6 +8,7 @@ use host::simulation::Setup;
 use super::member_plan::MemberPlan;
 use super::member_story;
 use super::runner::{Runner, side_by_side};
+use super::stages::Reach;
 use super::story::Verdict;
 use super::tests::{passes, seeds_or};
 
@@ -35,9 +36,15 @@ fn check_seeds(seeds: Range<u64>) {
         if !verdict.broken.is_empty() {
             println!("{plan:?}\n{:#?}", verdict.broken);
         }
-        verdict.broken.keys().next().map(|finding| (plan.seed, *finding))
+        (plan.seed, verdict)
     });
-    let failed = Vec::from_iter(verdicts.into_iter().flatten());
+    let mut failed = Vec::new();
+    let mut reach = Reach::default();
+    for (seed, verdict) in verdicts {
+        failed.extend(verdict.broken.keys().next().map(|finding| (seed, *finding)));
+        reach.add(verdict.stages);
+    }
+    println!("{reach}");
     println!("seeds {seeds:?} with members: {} failed {failed:?}", failed.len());
     assert!(passes(seeds.count(), failed.iter().map(|(_, finding)| *finding)));
 }

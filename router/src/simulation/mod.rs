@@ -51,6 +51,7 @@ mod popular;
 
 mod slow;
 mod spike;
+mod stages;
 mod stalls;
 
 mod story;

@@ -11,6 +11,8 @@ use super::plan::End;
 pub(super) struct OutagePlan {
     pub seed: u64,
     pub members: usize,
+    /// Whether the servers stage writes.
+    pub stages: bool,
     pub latency_max_ms: u64,
     pub victim: Victim,
     pub outage: Outage,
@@ -74,6 +76,7 @@ impl OutagePlan {
         Self {
             seed,
             members,
+            stages: super::stages::are_in_seed(seed),
             latency_max_ms: dice.pick(&[1, 3, 3]),
             victim: dice.pick(&[Victim::Coordinator, other]),
             outage,

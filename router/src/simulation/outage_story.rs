@@ -28,7 +28,7 @@ const BRIDGED_MAX: Duration = Duration::from_millis(1500);
 /// Sends to `excuses` how many harms the limits of the design have excused.
 pub(super) async fn tell(plan: OutagePlan, excuses: Sender<BTreeMap<Limit, u64>>) -> Verdict {
     let mut dice = Dice(!plan.seed);
-    let site = Site::new(Join::Addresses, &mut dice);
+    let site = Site::new(Join::Addresses, plan.stages, &mut dice);
     if site.found(plan.members).await {
         let mut all = site.addresses();
         let victim = match plan.victim {

@@ -10,6 +10,7 @@ use host::simulation::Setup;
 use super::outage_plan::OutagePlan;
 use super::outage_story;
 use super::runner::{Runner, side_by_side};
+use super::stages::Reach;
 use super::story::Verdict;
 use super::tests::{passes, seeds_or};
 use super::users::Limit;
@@ -49,16 +50,19 @@ fn check_seeds(seeds: Range<u64>) {
         if !verdict.broken.is_empty() {
             println!("{plan:?}\n{:#?}", verdict.broken);
         }
-        (plan.seed, verdict.broken.keys().next().copied(), excuses)
+        (plan.seed, verdict, excuses)
     });
     let mut failed = Vec::new();
     let mut excused = BTreeMap::<Limit, u64>::new();
-    for (seed, finding, excuses) in results {
-        failed.extend(finding.map(|finding| (seed, finding)));
+    let mut reach = Reach::default();
+    for (seed, verdict, excuses) in results {
+        failed.extend(verdict.broken.keys().next().map(|finding| (seed, *finding)));
+        reach.add(verdict.stages);
         for (limit, count) in excuses {
             *excused.entry(limit).or_default() += count;
         }
     }
+    println!("{reach}");
     println!(
         "seeds {seeds:?} with outages: {} failed {failed:?}, excused harms {excused:?}",
         failed.len()
@@ -83,8 +87,13 @@ fn the_plan_of_each_rule_for_outages_fails_without_it() {
     let plans = fs::read_to_string(RULE_PLANS).unwrap();
     let lines = plans.lines().filter(|line| !line.starts_with('#'));
     let unnoticed = side_by_side(lines, |line| {
-        let (rule, seed) = line.split_once(' ').expect("a rule and a seed");
-        let plan = OutagePlan::draw(seed.parse().expect("a seed"));
+        let [rule, seed, path] = Vec::from_iter(line.split(' '))[..] else {
+            panic!("{line}: expected a rule, a seed and a path");
+        };
+        let plan = OutagePlan {
+            stages: path == "staged",
+            ..OutagePlan::draw(seed.parse().expect("a seed"))
+        };
         let needs_rule = |timing| {
             let plan = OutagePlan {
                 seed: plan.seed + timing,

@@ -119,6 +119,8 @@ pub(super) struct Cluster {
     pub idle_router: Option<usize>,
     /// Whether the routers run with `--set-errors miss`. No seed chooses it.
     pub hides_errors: bool,
+    /// Whether the servers show that they stage writes, if they are nodes. Otherwise they stand for an earlier release.
+    pub stages: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -429,6 +431,7 @@ impl Cluster {
             layout: None,
             idle_router: None,
             hides_errors: false,
+            stages: false,
         }
     }
 

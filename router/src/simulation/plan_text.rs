@@ -75,6 +75,15 @@ impl<'t> Words<'t> {
             .ok_or_else(|| "the plan ends too early".to_owned())
     }
 
+    /// The same as [`Self::after`] for a field that older plans lack.
+    fn if_there<T: Read + Default>(&mut self, name: &str) -> Result<T, String> {
+        if self.0.front() == Some(&name) {
+            self.after(name)
+        } else {
+            Ok(T::default())
+        }
+    }
+
     /// Reads the word `name` and the value behind it.
     fn after<T: Read>(&mut self, name: &str) -> Result<T, String> {
         match self.take()? {
@@ -144,10 +153,13 @@ macro_rules! enums {
 }
 
 macro_rules! fields {
-    ($type:ident: $($field:ident),*) => {
+    ($type:ident: $($field:ident),*; $($later:ident),*) => {
         impl Read for $type {
             fn read(words: &mut Words<'_>) -> Result<Self, String> {
-                Ok(Self { $($field: words.after(stringify!($field))?),* })
+                Ok(Self {
+                    $($field: words.after(stringify!($field))?,)*
+                    $($later: words.if_there(stringify!($later))?,)*
+                })
             }
         }
     };
@@ -158,7 +170,7 @@ plain!(bool, u8, u32, u64, usize);
 fields! {
     Cluster: profile, routers, workers, coordinator, on_partition, pool, copies, zones, extra, servers, server_kind,
     server_timeout, router_dead_after, sync, latency_max_ms, clocks_differ_ms, names_ttl, has_tags, has_second_pool,
-    layout, idle_router, hides_errors
+    layout, idle_router, hides_errors; stages
 }
 
 enums! {

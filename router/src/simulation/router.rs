@@ -13,10 +13,11 @@ use coordination::records::Addresses;
 use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
+use protocol::internal::stage::LEASE_TTL;
 use serde_json::{Value, json};
 use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::coordinator::{self, Calls, Host};
 use super::member_host::MemberStart;
@@ -203,6 +204,7 @@ impl RouterProcess {
         (start.edit_options)(&mut options);
         let (mut line, mut name, mut member) = (CommandLine::from(options), machine.name(), None);
         let mut home = name.clone();
+        let own_server = start.member.as_ref().map(|own| own.server.clone());
         if let Some(own) = start.member.take() {
             (name, home) = (own.name.clone(), format!("{} {}", own.name, machine.address()));
             let prepared = own.prepare(&mut line, &start.calls, Path::new(STATE)).await;
@@ -277,6 +279,9 @@ impl RouterProcess {
                 machine.kill();
             });
         }
+        if start.cluster.stages {
+            host::spawn(report_overdue_stages(Arc::clone(&shared)));
+        }
         control.started().await;
         let running = Rc::new(Running {
             shared,
@@ -309,7 +314,18 @@ impl RouterProcess {
             ended.send_replace(true);
             let _ = timeout(options.drain_timeout, task).await;
         }
+        if let Some(server) = own_server {
+            server.finish_stages().await;
+        }
         Ok(())
+    }
+}
+
+/// Stands for the task that reads the servers' statistics. It starts a sweep also if no stage is overdue.
+async fn report_overdue_stages(shared: Arc<Shared>) {
+    loop {
+        sleep(LEASE_TTL).await;
+        shared.live.staging.note_overdue();
     }
 }
 

@@ -45,6 +45,7 @@ impl Plan {
         plan.draw_roles();
         plan.draw_layout();
         plan.draw_error_replies();
+        plan.cluster.stages = super::stages::are_in_seed(seed);
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan

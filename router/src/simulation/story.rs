@@ -23,6 +23,7 @@ use super::operator::{AT_ONCE, Operator};
 use super::plan::{
     Directory, Edit, End, Event, Extra, FaultProfile, Plan, Process, Request, ServerKind, Way, What,
 };
+use super::stages::StageCounts;
 use super::world::{Broken, World};
 use crate::route::tree::explain;
 
@@ -50,6 +51,7 @@ pub(super) struct Verdict {
     pub hits: u64,
     pub lasted: Duration,
     pub fingerprint: u64,
+    pub stages: StageCounts,
 }
 
 struct Story {
@@ -139,6 +141,7 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
         hits: history.hits,
         lasted: elapsed(),
         fingerprint: fingerprint(),
+        stages: world.stages.counts.get(),
     }
 }
 

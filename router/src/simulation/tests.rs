@@ -10,6 +10,7 @@ use std::{env, fs};
 use super::layouts::FIRST_SEED;
 use super::plan::{FaultProfile, Plan};
 use super::runner::{Runner, report, side_by_side};
+use super::stages::Reach;
 use super::story::Verdict;
 use super::world::Broken;
 
@@ -80,7 +81,9 @@ fn check_seeds(range: &Range<u64>) {
     };
     let (mut failed, mut excused, mut gaps) = (Vec::new(), BTreeMap::<_, u64>::new(), Vec::new());
     let (mut hits, mut lasted, mut fingerprint) = (0, Duration::ZERO, 0_u64);
+    let mut reach = Reach::default();
     for (seed, verdict) in seeds().zip(side_by_side(seeds(), |seed| try_seed(&runner, seed))) {
+        reach.add(verdict.stages);
         fingerprint = fingerprint.rotate_left(1) ^ verdict.fingerprint;
         (hits, lasted) = (hits + verdict.hits, lasted + verdict.lasted);
         verdict
@@ -96,6 +99,7 @@ fn check_seeds(range: &Range<u64>) {
         "seeds {:?}: {hits} hits in {lasted:.0?} of virtual time, excused: {excused:?}",
         seeds()
     );
+    println!("{reach}");
     println!("fingerprint of all runs: {fingerprint:016x}");
     println!(
         "gap at healthy routers, 95th percentile: {:?}",

@@ -19,6 +19,7 @@ use super::impossible::Situations;
 use super::member_host::MemberStart;
 use super::plan::{Cluster, Coordinator, Process};
 use super::router::{self, File, RouterProcess, Running, Start};
+use super::stages::StageLog;
 use crate::args::Options;
 
 /// What a simulation run can find broken. The promises come before the bounds, so the first finding is the worst.
@@ -104,6 +105,7 @@ pub(super) struct World {
     pub needed_confirmation: Cell<bool>,
     /// Gives the routers that start other options than the cluster implies.
     pub edit_options: Cell<fn(&mut Options)>,
+    pub stages: Rc<StageLog>,
 }
 
 impl World {
@@ -151,6 +153,10 @@ impl World {
             has_swapped_names: Cell::new(false),
             needed_confirmation: Cell::new(false),
             edit_options: Cell::new(|_| {}),
+            stages: Rc::new(StageLog {
+                is_on: cluster.stages,
+                ..StageLog::default()
+            }),
         });
         world.set_names();
         world
@@ -194,7 +200,7 @@ impl World {
         match process {
             Process::Router(number) => self.start_router(number, None),
             Process::Server(number) => {
-                let server = CacheServer::start(
+                let server = CacheServer::new(&self.stages).start(
                     machine,
                     (
                         self.cluster.server_kind,

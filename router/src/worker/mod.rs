@@ -28,6 +28,7 @@ mod retired_routes;
 mod rounds;
 pub(crate) mod sessions;
 mod shedding;
+mod sweeps;
 mod write_order;
 mod writes;
 
@@ -91,6 +92,8 @@ pub(crate) enum Control {
     OldRequestsEnded(UnboundedSender<bool>),
     /// Apply an operator's command to the named server.
     Server(String, AdminState),
+    /// Recover the abandoned stages in these pools.
+    SweepStages(Vec<String>),
     /// Asks the worker for the names of the servers that a request may reach, in order of preference.
     Route(Op, Vec<u8>, oneshot::Sender<Vec<String>>),
     /// The worker must serve this socket as a client connection. The router sends its own requests over it.
@@ -411,6 +414,7 @@ impl Worker {
                     self.close_gently((all, self.core.now));
                 }
                 Control::Server(name, order) => self.core.order(&name, order),
+                Control::SweepStages(pools) => self.core.sweep_stages(&pools),
                 Control::Route(op, key, requester) => {
                     let found = admin_gets::destinations(&self.core, op, &key);
                     // Sending fails only if the admin request has timed out meanwhile.

@@ -45,7 +45,9 @@ impl FeatureLevel {
     pub const ROLES: Self = Self(9);
     /// As a member, the router stops serving in a minority, so that a majority may replace it as the coordinator.
     pub const MAJORITIES: Self = Self(10);
-    pub const CURRENT: Self = Self::MAJORITIES;
+    /// The router waits for the stages of replicated writes, and recovers abandoned ones.
+    pub const STAGES: Self = Self(11);
+    pub const CURRENT: Self = Self::STAGES;
 
     pub const fn of(router: &Router) -> Self {
         Self(router.knows)

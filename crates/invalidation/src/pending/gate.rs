@@ -28,6 +28,8 @@ pub struct ServerBacklog {
     pub is_behind: Arc<AtomicBool>,
     /// Whether new connections to the server start with a handshake that identifies it.
     pub(crate) is_greeted: AtomicBool,
+    /// See [`has_stages`].
+    pub(crate) has_stages: AtomicBool,
     pub(crate) router: RouterBehind,
     /// See [`ServerBacklog::is_set_aside`].
     pub(crate) is_set_aside: AtomicBool,
@@ -57,6 +59,7 @@ impl ServerBacklog {
             number,
             is_behind: Arc::default(),
             is_greeted: AtomicBool::new(false),
+            has_stages: AtomicBool::new(false),
             router: RouterBehind::default(),
             is_set_aside: AtomicBool::new(false),
             readable_until: AtomicU64::new(u64::MAX),
@@ -121,6 +124,12 @@ impl ServerBacklog {
     pub fn is_readable(&self) -> bool {
         !self.is_behind.load(Ordering::Acquire) && self.has_read_lease()
     }
+}
+
+/// Whether the server's last handshake has shown that it stages writes.
+#[inline]
+pub fn has_stages(server: &ServerBacklog) -> bool {
+    server.has_stages.load(Ordering::Relaxed)
 }
 
 /// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use protocol::internal::stage::STAT_STAGES;
 use servers::clock;
 use servers::internal::authentication;
 use servers::plain::{self, Connection};
@@ -132,6 +133,8 @@ impl Greeting {
         {
             return Err(io::Error::other("its name leads to another machine now"));
         }
+        let has_stages = self.stats.contains_key(STAT_STAGES);
+        connection.gate.has_stages.store(has_stages, Ordering::Relaxed);
         let kind = Kind::of(&self.stats);
         let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
             // If a `cache-node` has newly taken this address, reconnect and send `hearth hello`. A node that

@@ -38,6 +38,8 @@ pub(in crate::admin) struct Figures {
     pub idle_eviction_seconds: Option<u64>,
     /// Whether the server answers `stats first_hits`.
     pub lists_first_hits: bool,
+    /// Whether it has stages that no router has ended in time.
+    pub has_overdue_stages: bool,
     /// Grows whenever the server comes across an expired item.
     pub expirations: u64,
     pub items: u64,
@@ -76,6 +78,7 @@ impl Figures {
             FLUSH_DISABLED => caveats.is_flush_disabled = true,
             "curr_items" => self.items = number(),
             IDLE_EVICTION_SECONDS => self.idle_eviction_seconds = value.parse().ok(),
+            protocol::internal::stage::STAT_OVERDUE => self.has_overdue_stages = number() > 0,
             "hearth_first_hits" => self.lists_first_hits = true,
             "bytes" => {
                 self.item_bytes = number();

@@ -467,6 +467,9 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
             recorder.record_visits(&config, &visits, now);
             fullness.observe(visits.iter().map(|(address, visit)| (address, &visit.figures)));
             plan_keep_alives(&shared, &config, &fullness);
+            if visits.values().any(|visit| visit.figures.has_overdue_stages) {
+                shared.live.staging.note_overdue();
+            }
             *recorder.reports.lock() = Some(Reports::of(&config, &visits, asked_at));
         }
         if wants_forecast {

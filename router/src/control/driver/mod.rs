@@ -23,6 +23,7 @@ mod pods;
 mod refill;
 mod regained;
 mod scattered;
+mod staging;
 mod unlisted;
 
 mod gate;
@@ -206,6 +207,7 @@ impl Driver {
         self.save_if_needed().await;
         self.set_gate();
         self.show_filling();
+        self.show_staging();
         self.publish(&decision, causes);
         let tick = if is_done_at_once {
             Duration::ZERO

@@ -18,6 +18,7 @@ use crate::database::markers::Markers;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::replicas::filling::Filling;
 use crate::route::pool::replicas::full_pools::FullPools;
+use crate::route::pool::replicas::staging::Staging;
 use crate::route::pool::transition::moving::Transitions;
 use crate::route::state::lease_pairing::Leases;
 use crate::route::state::miss_guard::Guards;
@@ -45,6 +46,8 @@ pub(crate) struct LiveState {
     pub filling: Filling,
     /// The pools with replicas whose servers evict.
     pub full_pools: FullPools,
+    /// The pools with replicas that may stage their writes.
+    pub staging: Staging,
     /// Leases that were granted by a failover child other than the first.
     pub leases: Arc<Leases>,
     /// The writes that have passed a failover route.

@@ -232,6 +232,7 @@ impl<'v> Checker<'v> {
             zone: self.own_zone(),
             filling: self.live.filling.clone(),
             full_pools: self.live.full_pools.clone(),
+            staging: self.live.staging.clone(),
             round_trips: self.live.round_trips.clone(),
             pool,
             ring,

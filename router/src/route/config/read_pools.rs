@@ -241,6 +241,7 @@ impl<'v> Checker<'v> {
         Ok(Pool {
             name: name.to_owned(),
             blueprints,
+            keeps_routing_prefix: given.keep_routing_prefix,
             servers,
             names,
             weights: weights.map_err(|why| self.error_in("weights", why))?,

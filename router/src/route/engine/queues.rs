@@ -72,6 +72,15 @@ impl<J, R> Place<'_, J, R> {
         .await
     }
 
+    /// Whether other tasks wait behind this one, which is the first.
+    pub(crate) fn has_followers(&self) -> bool {
+        self.queues
+            .0
+            .lock()
+            .get(self.key)
+            .is_some_and(|line| line.len() > 1)
+    }
+
     /// The first `most` jobs, beginning with this task's own.
     pub(crate) fn waiting(&self, most: usize) -> Vec<Arc<Waiter<J, R>>> {
         let queues = self.queues.0.lock();

@@ -32,6 +32,8 @@ pub(crate) struct Pool {
     /// The pool's own hash setting. Without one, mcrouter's default applies.
     pub hash: Option<HashSettings>,
     pub(crate) blueprints: Vec<Blueprint>,
+    /// Whether those routes put the routing prefix back before each key.
+    pub(crate) keeps_routing_prefix: bool,
     pub(crate) error_on_empty: bool,
     /// Number of slots per server for hashes that select by index, from mcrouter's `additional_fanout`.
     pub(crate) slots: usize,

@@ -68,6 +68,11 @@ impl Held {
         matches!(self, Self::Nothing | Self::Placeholder(_))
     }
 
+    /// Whether this placeholder stands for a staged write, whose result is not missing.
+    pub(crate) const fn is_stage(self) -> bool {
+        matches!(self, Self::Placeholder(cas) if protocol::internal::stage::is_id(cas))
+    }
+
     pub(crate) const fn is_item(self) -> bool {
         matches!(self, Self::Item(_))
     }

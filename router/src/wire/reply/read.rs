@@ -1,10 +1,11 @@
 //! Extracts items and their metadata from replies.
 
 use bytes::{Bytes, BytesMut};
+use protocol::internal::stage::Answer;
 use protocol::{Response, encode, meta, responses};
 
 use super::{Kind, Reply, ReplyRef};
-use crate::wire::request::{CLAIM_FLAGS, CopiedItem, OwnedRequest};
+use crate::wire::request::{CLAIM_FLAGS, CopiedItem, OwnedRequest, ReplyFormat};
 
 /// Whether a meta hit is the empty placeholder that `mg … N` creates, and not a real value.
 fn is_placeholder(meta: &meta::Response<'_>) -> bool {
@@ -284,6 +285,25 @@ impl Reply {
     /// The client flags of an `mg` hit, if it has them.
     pub(crate) fn meta_client_flags(&self) -> Option<u32> {
         u32::try_from(self.meta_flag(b'f')?).ok()
+    }
+
+    /// The answer to a step of a staged write, or `None` for a failure.
+    pub(crate) fn answer(&self) -> Option<Answer<'_>> {
+        self.bytes().map(|bytes| Answer::decode(bytes))
+    }
+
+    /// The reply of this format that a step's answer carries. `inner` is a part of this reply.
+    pub(crate) fn carried(&self, inner: &[u8], expect: ReplyFormat) -> Self {
+        let kind = match responses(inner).next() {
+            Some(Response::Value { .. }) => Some(Kind::Hit),
+            Some(Response::End) => Some(Kind::Miss),
+            Some(response) => Kind::of(&response, expect),
+            None => None,
+        };
+        match (kind, self.bytes()) {
+            (Some(kind), Some(bytes)) => Self::encoded(kind, bytes.slice_ref(inner)),
+            _ => Self::server_error("the server has sent a malformed reply"),
+        }
     }
 
     /// The reply's bytes, or `None` for a failure.

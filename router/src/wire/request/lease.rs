@@ -2,15 +2,11 @@
 //!
 //! The lease is an empty item with the flags of a placeholder, so that no router copies it or shows it to a client.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use invalidation::internal::lease_of;
+pub(crate) use protocol::internal::stage::LEASE_TTL;
 
 use super::{CLAIM_FLAGS, Op, OwnedRequest, ReplyFormat};
-
-/// The time to live of the item.
-pub(crate) const LEASE_TTL: Duration = Duration::from_secs(2);
 
 /// Appends the request of [`OwnedRequest::ask_for_lease`].
 pub(crate) fn write_ask_for_lease(wire: &mut BytesMut, key: &[u8]) {

@@ -9,6 +9,7 @@ mod lease;
 mod owned;
 mod placeholder;
 mod rewrite;
+mod stage;
 mod view;
 
 use bytes::{BufMut, BytesMut};
@@ -23,6 +24,7 @@ pub(crate) use item::{CopiedItem, Value, begin_meta_get, write_meta_get};
 pub(crate) use lease::{LEASE_TTL, write_ask_for_lease};
 pub(crate) use owned::OwnedRequest;
 pub(crate) use placeholder::{CLAIM_FLAGS, Condition, write_placeholder, write_store_under};
+pub(crate) use stage::Steps;
 pub(crate) use view::RequestRef;
 
 /// The client address hash (`from`) that marks a request as made by the router itself.

@@ -183,7 +183,7 @@ impl KeepAlives {
         }
         let mut hits = Vec::new();
         for (member, reply) in asked {
-            let keys = keys_in(&reply.await);
+            let keys = keys_in(&reply.await, b"STAT hit ");
             if keys.len() == KEYS_MAX {
                 self.was_read[member.place].set(true);
                 self.is_behind.set(true);
@@ -214,13 +214,13 @@ impl Use {
     }
 }
 
-/// The keys in a reply to `stats first_hits`.
-fn keys_in(reply: &Reply) -> Vec<Vec<u8>> {
+/// The keys in the lines of a `stats` reply that begin with `start`.
+pub(super) fn keys_in(reply: &Reply, start: &[u8]) -> Vec<Vec<u8>> {
     let Some(bytes) = reply.bytes() else {
         return Vec::new();
     };
     let lines = bytes.split(|byte| *byte == b'\n');
-    let fields = lines.filter_map(|line| line.trim_ascii_end().strip_prefix(b"STAT hit "));
+    let fields = lines.filter_map(|line| line.trim_ascii_end().strip_prefix(start));
     fields.filter_map(listed_key).take(KEYS_MAX).collect()
 }
 

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::internal::stage::LEASE_MIN;
 use servers::clock::Micros;
 
 use super::line::{QUICK_TRIES, polling_pause};
@@ -19,11 +20,7 @@ use crate::route::engine::TaskContext;
 use crate::route::engine::deadline::CHECK_EVERY;
 use crate::route::engine::task::Subrequest;
 use crate::wire::reply::{Kind, Reply};
-use crate::wire::request::{LEASE_TTL, OwnedRequest};
-
-/// Servers count whole seconds, so a lease can be this short. It is even shorter if memcached's clock skips a second,
-/// which the release then shows.
-const STANDS: Duration = LEASE_TTL.saturating_sub(Duration::from_secs(1));
+use crate::wire::request::OwnedRequest;
 
 /// Requests for the lease that are under way.
 pub(super) type Asked<'m> = Vec<(&'m Member, Subrequest)>;
@@ -59,7 +56,8 @@ impl<'m> KeyLease<'m> {
             let (now, renewed) = (self.cx.now(), self.renewed.get());
             if now >= renewed.after(CHECK_EVERY) {
                 self.renewed.set(now);
-                self.renew(now >= renewed.after(STANDS));
+                // A lease is even shorter if memcached's clock skips a second, which the release then shows.
+                self.renew(now >= renewed.after(LEASE_MIN));
             }
             work.as_mut().poll(context)
         })
@@ -143,6 +141,12 @@ impl<'m> KeyLease<'m> {
         self.cx
             .sleep(polling_pause(QUICK_TRIES, began, self.cx.now()))
             .await;
+    }
+
+    /// The cas unique of the lease that this server has given.
+    pub(super) fn unique_at(&self, member: &Member) -> Option<u64> {
+        let taken = self.taken.borrow();
+        taken.iter().find(|(other, _)| other.is(member))?.1
     }
 
     /// Whether no server has given this router the lease.

@@ -39,6 +39,8 @@ pub(super) struct Member {
     pub lease_lacks_since: Cell<Option<Micros>>,
     pub round_trip: RoundTrip,
     pub is_filling: Arc<AtomicBool>,
+    /// Whether `handle` changes keys. It cannot change those within the steps of a staged write.
+    pub changes_keys: bool,
 }
 
 impl Member {
@@ -69,6 +71,12 @@ impl Member {
         let waits = last_copy || !invalidation::internal::has_read_lease(&self.ledger, &self.account);
         self.lease_lacks_since.set(waits.then_some(since));
         waits && now < since.after(LEASE_WAIT) || self.may_read(key)
+    }
+
+    /// Whether the server takes the steps of [staged writes](super::staged).
+    #[inline]
+    pub(super) fn has_stages(&self) -> bool {
+        !self.changes_keys && invalidation::internal::has_stages(&self.account)
     }
 
     /// Whether the server may lack items that the other owners have.

@@ -90,6 +90,11 @@ impl<'m> Missed<'m> {
         self.members.iter().any(|known| known.is(member))
     }
 
+    /// Whether other routers may still read a replica that was announced.
+    pub(super) fn has_failed_to_announce(&self) -> bool {
+        self.withdrawal.is_some() || self.unrecorded.is_some() && self.owners.ledger().survive()
+    }
+
     /// Keeps the next write from choosing one of these servers as its leader, or for its line.
     pub(super) fn mark_as_failed(&self) {
         self.members.iter().for_each(|member| member.has_failed.set(true));

@@ -8,9 +8,11 @@
 //! | `read` | gets: the nearest copy first, and others after a miss or a late answer |
 //! | `waiting_gets` | gets that wait, because a stall or an outage keeps them from all replicas |
 //! | `uniques` | the cas uniques that clients see |
-//! | `turn` | the right to write a key, which one router has at a time |
+//! | `lease` | the right to write a key, which one router has at a time |
 //! | `line`, `rivals` | the order in which routers get the lease of a contested key |
-//! | `survey`, `claims`, `write` | the steps of every write |
+//! | `staged`, `votes`, `staging` | writes in one round trip, their verdict, and which pools may have them |
+//! | `staged_reads`, `recovery`, `sweep` | gets that meet a stage, and the end of stages whose router is gone |
+//! | `survey`, `placeholders`, `write` | the leader path, which all other writes take |
 //! | `missed`, `holds` | the replicas that a write has missed, and when they may be deleted |
 //! | `reserve` | the first two steps of an `add` in one round trip |
 //! | `effect` | finds the result of a command whose leader has failed |
@@ -28,7 +30,9 @@ pub(crate) mod filling;
 pub(crate) mod full_pools;
 mod member;
 mod rivals;
+pub(crate) mod staging;
 mod uniques;
+mod votes;
 
 mod owners;
 
@@ -41,8 +45,12 @@ mod placeholders;
 
 mod lease;
 
+mod recovery;
+mod staged_reads;
+
 mod pace;
 mod restore;
+mod staged;
 mod survey;
 mod waiting_gets;
 
@@ -56,6 +64,7 @@ mod write;
 mod writes;
 
 mod at_once;
+mod sweep;
 
 #[cfg(test)]
 mod tests;
@@ -87,6 +96,8 @@ use member::Member;
 use owners::Owners;
 pub(crate) use read::{ReadFrom, Reading};
 use read::{Reads, Start};
+use staging::Staging;
+pub(crate) use sweep::SWEEP;
 use writes::{SharedWrites, Writes};
 
 /// Everything that the route to a pool with replicas is built from.
@@ -100,6 +111,7 @@ pub(crate) struct Replicas {
     pub reading: Reading,
     pub filling: Filling,
     pub full_pools: FullPools,
+    pub staging: Staging,
     pub round_trips: RoundTrips,
 }
 
@@ -142,6 +154,7 @@ impl Replicas {
                 lease_lacks_since: Cell::new(None),
                 round_trip: self.round_trips.to(&address),
                 is_filling: self.filling.flag(&self.pool.name, &address),
+                changes_keys: self.pool.keeps_routing_prefix,
             }
         });
         let before = self
@@ -170,7 +183,7 @@ impl Replicas {
                 self.change.as_ref().map(|(_, moving)| Arc::clone(moving)),
                 KeepAlives::new(&owners, self.full_pools.of(&self.pool.name)),
             ),
-            writes: Writes::new(&owners, writes),
+            writes: Writes::new(&owners, writes, self.staging.of(&self.pool.name)),
             markers: MarkerStores::default(),
             owners,
         });
@@ -234,11 +247,15 @@ impl Route for CopiesRoute {
                 let route: Handle = Rc::<Self>::clone(&self);
                 waiting_gets::after_outage(&self.owners, &route, tried.last, &request, &cx).await
             }),
-            Op::Get | Op::Gets if tried.last.is_some() => {
-                Box::pin(
-                    async move { waiting_gets::after_write(&self.owners, tried.memo, &request, &cx).await },
-                )
-            }
+            Op::Get if tried.memo == SWEEP => Box::pin(async move {
+                sweep::sweep(&self.writes, &cx).await;
+                Reply::nothing(&request)
+            }),
+            Op::Get | Op::Gets if tried.last.is_some() => Box::pin(async move {
+                let route: Handle = Rc::<Self>::clone(&self);
+                let recover = async || self.writes.recover(&request, &cx).await;
+                waiting_gets::after_write((&self.owners, &route), tried.memo, &request, recover, &cx).await
+            }),
             Op::Get | Op::Gets if request.makes_item() => Box::pin(self.read_or_create(request, cx)),
             Op::Get | Op::Gets => Box::pin(async move { read::with_flags(self, &request, &cx).await }),
             Op::Set if cx.worker().sheds_set.get() => {

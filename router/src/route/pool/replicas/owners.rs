@@ -116,6 +116,11 @@ impl Owners {
         &self.members[0].ledger
     }
 
+    /// Whether a get that finds a placeholder asks again, because a write may hide all replicas at once.
+    pub(super) fn await_placeholders(&self) -> bool {
+        self.are_members || self.members.iter().any(Member::has_stages)
+    }
+
     pub(super) const fn is_changing(&self) -> bool {
         self.other.is_some()
     }

@@ -24,7 +24,7 @@ use crate::route::pool::transition::Moving;
 use crate::wire::failure::UpstreamError;
 use crate::wire::ids::{Attempt, PoolId};
 use crate::wire::reply::{Reply, ReplyRef};
-use crate::wire::request::{KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
+use crate::wire::request::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// The default share of gets that ask another owner than the leader first. It is enough to find missing copies.
 const READ_OTHERS: f64 = 0.03;
@@ -318,6 +318,10 @@ impl Reads {
                 search.has_first_failed |= search.last == search.first;
                 cx.count_failover();
             }
+            _ if cx.request.expect == ReplyFormat::MetaPeek && may_be_stage(owners, search.last, reply) => {
+                cx.memo = u64::from(search.last) | waiting_gets::ONLY_STAGES;
+                return Step::Task;
+            }
             _ if !reply.is_miss() || cx.request.expect == ReplyFormat::MetaDebug => {
                 let now = cx.worker.now.get();
                 let timeout = Duration::from_millis(self.timeout_ms(now).into());
@@ -380,7 +384,8 @@ impl Reads {
                     && is_full
                     && !search.was_late
                     && !(reply.found_placeholder() && cx.worker.has_seen_stall())
-                    && !(owners.are_members && (search.has_first_placeholder || reply.found_placeholder()))
+                    && !((search.has_first_placeholder || reply.found_placeholder())
+                        && owners.await_placeholders())
                 {
                     return Step::Accept;
                 }
@@ -449,9 +454,9 @@ impl Reads {
             return Step::Task;
         }
         match cx.last {
-            _ if search.has_missed => {
-                await_write(owners, search, cx).unwrap_or_else(|| Step::Reply(cx.request.nothing()))
-            }
+            _ if search.has_missed => await_write(owners, search, cx)
+                .or_else(|| await_stage(owners, search, cx))
+                .unwrap_or_else(|| Step::Reply(cx.request.nothing())),
             Some(_) => Step::Accept,
             None => Step::Reply(owners.members[0].unreadable()),
         }
@@ -548,6 +553,32 @@ fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -
     cx.memo = place.into();
     // The router's own reads can be steps of that write.
     (request.counts_as_get() && !host::without("GetsAwaitStalls")).then_some(Step::Task)
+}
+
+/// Replaces a miss that may be due to a [stage](super::staged_reads).
+fn await_stage<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -> Option<Step<'r>> {
+    let place = if search.has_first_placeholder {
+        search.first
+    } else if cx.last?.found_placeholder() {
+        search.last
+    } else {
+        return None;
+    };
+    cx.memo = u64::from(place) | waiting_gets::ONLY_STAGES;
+    owners
+        .members
+        .get(usize::from(place))?
+        .has_stages()
+        .then_some(Step::Task)
+}
+
+/// Whether one of the router's own reads has found a placeholder at the member in this `place`, which may be a stage.
+fn may_be_stage(owners: &Owners, place: u16, reply: ReplyRef<'_>) -> bool {
+    owners
+        .members
+        .get(usize::from(place))
+        .is_some_and(Member::has_stages)
+        && reply.to_reply().meta_client_flags() == Some(CLAIM_FLAGS)
 }
 
 /// The step that asks a further owner, and comes back with any reply. A timeout of 0 means no limit.

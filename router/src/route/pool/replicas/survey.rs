@@ -14,6 +14,7 @@ use super::member::{Member, copyable};
 use super::missed::Missed;
 use super::owners::{Owners, Team};
 use super::placeholders::{self, Placed};
+use super::recovery::Recovery;
 use super::rivals::Demand;
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
@@ -105,7 +106,9 @@ impl<'m> Survey<'m> {
                 |member: &&Member| cx.worker().has_seen_stall() && is_catching_up(&member.account);
             let (survey, busy) = match well.min_by_key(has_stalled) {
                 Some(leader) => {
-                    let followers = everyone.iter().filter(|member| !member.is(leader));
+                    let followers = everyone
+                        .iter()
+                        .filter(|member| !member.is(leader) && !missed.has(member));
                     let placeholders =
                         placeholders::ask(followers.map(|member| (*member, Held::Unknown)), request, cx);
                     let busy = lease.answered(asked, missed).await;
@@ -161,6 +164,21 @@ impl<'m> Survey<'m> {
                 lease.release(missed).await;
                 (cx.now() < deadline).then_some(())?;
                 lease.pause(since).await;
+            } else if survey.needs_recovery(request) {
+                let recovery = Recovery {
+                    everyone: &everyone,
+                    seen: &survey.seen,
+                    lease,
+                    request,
+                    cx,
+                };
+                if !Box::pin(recovery.run(missed)).await {
+                    if missed.has_failed_to_announce() || lease.may_have_ended() || cx.now() >= deadline {
+                        return None;
+                    }
+                    lease.release(missed).await;
+                    lease.pause(first_try).await;
+                }
             } else {
                 return Some((survey, batch));
             }
@@ -274,13 +292,26 @@ impl<'m> Survey<'m> {
             && holders.iter().any(|holder| holder.is_held(&request.key))
     }
 
+    /// Whether a replica has a stage. Its writer has lost the lease, because this router has it.
+    pub(super) fn has_stage(&self) -> bool {
+        self.seen.iter().any(|(_, held)| held.is_stage())
+    }
+
+    /// Whether the answer to `request` depends on a value that only a stage has.
+    fn needs_recovery(&self, request: &OwnedRequest) -> bool {
+        request.op != Op::Set
+            && !self.held.is_item()
+            && self.has_stage()
+            && (request.op == Op::Get || !host::without(host::Rule::WritesRecoverStages))
+    }
+
     /// Whether the answer to `request` depends on a replica that another request has claimed. That request may be a set
     /// which waits for the lease, and has not taken effect.
     fn is_open(&self, owners: &Owners, request: &Rc<OwnedRequest>) -> bool {
         let mut placeholders = self
             .seen
             .iter()
-            .filter(|(_, held)| matches!(held, Held::Placeholder(_)));
+            .filter(|(_, held)| matches!(held, Held::Placeholder(_)) && !held.is_stage());
         if self.held.is_absent() {
             return request.op != Op::Set && placeholders.next().is_some();
         }
@@ -361,7 +392,9 @@ impl<'m> Reads<'m> {
             let tag = || owners.tag(member, &request.key, &request.hashed);
             matches!(held, Held::Placeholder(cas) if request.cas_checked() == Some(tagged(*cas, tag())))
         };
-        if found.iter().all(|(_, held, _)| held.is_absent())
+        if found
+            .iter()
+            .all(|(_, held, _)| held.is_absent() && !held.is_stage())
             && (found.iter().any(is_named) || RequestRef::from(request).is_placeholder())
         {
             for (_, held, _) in &mut found {

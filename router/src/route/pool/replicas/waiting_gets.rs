@@ -9,11 +9,12 @@ use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal};
 use super::lease::is_taken_at;
 use super::member::Member;
 use super::owners::Owners;
+use super::staged_reads;
 use super::uniques::tagged;
 use crate::route::engine::renewal::{WAIT_AFTER_PAUSE, renewal_deadline};
 use crate::route::engine::{Handle, TaskContext, WorkerContext};
 use crate::wire::reply::Reply;
-use crate::wire::request::{Op, OwnedRequest, RequestRef};
+use crate::wire::request::{Op, OwnedRequest, ReplyFormat, RequestRef};
 
 /// The pause between two reads doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -24,6 +25,8 @@ const MEMBERS_PAUSE_MIN: Duration = Duration::from_millis(1);
 pub(super) const FOR_LEASE: u64 = u64::MAX;
 /// The memo of a get that waits in a member's outage.
 pub(super) const FOR_OUTAGE: u64 = u64::MAX - 1;
+/// A bit in the memo of a get that waits for a stage, but not for a write on the leader path.
+pub(super) const ONLY_STAGES: u64 = 1 << 32;
 
 /// Whether a member may not read a replica that can have the item, but probably will in a moment. Its read lease is being
 /// renewed, or another router holds the key there.
@@ -85,15 +88,16 @@ pub(super) async fn after_renewal(
     }
 }
 
-/// A write that waits for a stalled leader has claimed the other replicas. Reads the key at the member in this `place`
-/// until it has a value, or no write has the lease.
+/// A write has hidden the replicas: it is staged, or it has claimed them and waits for a stalled leader. Reads the key at the
+/// member whose place is in the `memo` until it has a value, or no write has the lease. `recover` recovers the key.
 pub(super) async fn after_write(
-    owners: &Owners,
-    place: u64,
+    (owners, route): (&Owners, &Handle),
+    memo: u64,
     request: &Rc<OwnedRequest>,
+    recover: impl AsyncFn(),
     cx: &TaskContext,
 ) -> Reply {
-    let Some(member) = usize::try_from(place)
+    let Some(member) = usize::try_from(memo & !ONLY_STAGES)
         .ok()
         .and_then(|place| owners.members.get(place))
     else {
@@ -107,28 +111,44 @@ pub(super) async fn after_write(
     } else {
         PAUSE_MIN
     };
+    let awaits_leader = memo & ONLY_STAGES == 0;
+    let mut has_met_stage = false;
     while member.may_read(&request.key) {
-        let is_taken = is_taken_at(member, request, cx);
-        let reply = member.ask(&again, cx).await;
-        if reply.is_hit() {
-            return later_hit(owners, member, reply, request, cx);
+        let is_taken = awaits_leader.then(|| is_taken_at(member, request, cx));
+        let found = staged_reads::read(member, &again, &recover, cx).await;
+        has_met_stage |= found.has_met_stage;
+        if found.reply.is_hit() {
+            return later_hit(owners, member, found.reply, request, cx);
         }
-        if !reply.is_miss() || is_taken.await != Some(true) || cx.now() >= deadline {
+        let may_come = match is_taken {
+            Some(is_taken) if found.reply.is_miss() && !found.is_final => is_taken.await == Some(true),
+            _ => false,
+        };
+        if !may_come || cx.now() >= deadline {
             break;
         }
         cx.sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
     }
-    // Of two members' writes, each may have removed the other's follower, which leaves the item at a leader alone.
-    if owners.are_members {
+    // Of two members' writes, each may have removed the other's follower, which leaves the item at a leader alone. So
+    // does a staged write that goes on there.
+    if owners.are_members || has_met_stage {
         for other in owners.in_order(&request.key, &request.hashed).holders {
             if !other.is(member) && !other.has_failed.get() && other.may_read(&request.key) {
-                let reply = other.ask(&again, cx).await;
-                if reply.is_hit() {
-                    return later_hit(owners, other, reply, request, cx);
+                let found = staged_reads::read(other, &again, &recover, cx).await;
+                if found.reply.is_hit() {
+                    return later_hit(owners, other, found.reply, request, cx);
                 }
             }
         }
+    }
+    let view = RequestRef::from(request);
+    if has_met_stage
+        && owners.are_members
+        && view.counts_as_get()
+        && awaits_outage(owners, &view, cx.worker())
+    {
+        return after_outage(owners, route, Some(Reply::nothing(request)), request, cx).await;
     }
     Reply::nothing(request)
 }
@@ -143,8 +163,9 @@ fn later_hit(
 ) -> Reply {
     (cx.worker()).count_get(&request.into(), &member.server, |keys| &keys.later_hits);
     let tag = owners.tag(member, &request.key, &request.hashed);
-    match request.op {
-        Op::Gets => hit.with_cas_changed(|cas| tagged(cas, tag)),
-        _ => hit,
+    if request.op == Op::Gets || request.expect == ReplyFormat::MetaPeek {
+        hit.with_cas_changed(|cas| tagged(cas, tag))
+    } else {
+        hit
     }
 }

@@ -1,5 +1,5 @@
-//! Runs the commands that change a key. All kinds take the same steps, while the router has the key's
-//! [lease](super::lease). `docs/model/writes.rs` checks every schedule.
+//! The *leader path*: runs the commands that change a key, unless they are [staged](super::staged). All kinds take the
+//! same steps, while the router has the key's [lease](super::lease). `docs/model/writes.rs` checks every schedule.
 //!
 //! ```text
 //! 1  all, at once      take the turn, mg KEY c …       the first owner with the item is the leader
@@ -119,17 +119,17 @@ pub(super) struct Order<'m> {
     pub deadline: Micros,
 }
 
-/// Runs requests for one key in one turn. Returns `None` if other writes have kept the lease until the deadline.
+/// Runs requests for one key in one turn, without the replicas that are `missed` already. Returns `None` if other writes have kept the lease until the deadline.
 pub(super) async fn write<'m>(
     owners: &'m Owners,
     rivals: &'m Rivals,
     order: Order<'m>,
+    mut missed: Missed<'m>,
     cx: &'m TaskContext,
 ) -> Option<Written<'m>> {
     let request = order.request;
     let (lease, line) = (KeyLease::of(request, cx), Line::of(request, rivals, cx));
     let work = async {
-        let mut missed = Missed::new(owners);
         let waits = (&lease, &line, order.deadline);
         let (requests, mut taken) = ((request, order.batch), None);
         if order.purpose == Purpose::NewItem {
@@ -183,6 +183,9 @@ pub(super) async fn write<'m>(
                     .replies
                     .extend((!write.needs_new_lease).then(|| Reply::nothing(request)));
             }
+            Purpose::Recovery if is_outdated => {}
+            Purpose::Recovery if write.survey.has_stage() => drop(write.prepare(Whom::Followers).await),
+            Purpose::Recovery => write.note_lacking_replicas(),
         }
         Some(write.finish().await)
     };
@@ -198,6 +201,8 @@ pub(super) enum Purpose {
     NewItem,
     /// The only request names the key. All followers get the leader's value.
     EqualCopies,
+    /// The same, but only if the key has an abandoned stage.
+    Recovery,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -272,7 +277,13 @@ impl<'m> Write<'m, '_> {
             }
         }
         // A get asks only two owners, so it could otherwise miss an item that refuses every `add`.
-        if only_refuses && self.survey.held.is_item() {
+        if only_refuses {
+            self.note_lacking_replicas();
+        }
+    }
+
+    fn note_lacking_replicas(&mut self) {
+        if self.survey.held.is_item() {
             let lacking = self.survey.seen.iter().filter(|(_, held)| *held == Held::Nothing);
             self.lacking.extend(lacking.map(|(member, _)| *member));
         }

@@ -1,4 +1,5 @@
-//! The writes to a pool with replicas. Those for one key wait for each other, whichever worker has got them. They share a
+//! The writes to a pool with replicas. Those for one key wait for each other, whichever worker has got them. A lone one is
+//! [staged](super::staged) if it can be. The others take the [leader path](super::write), where they share a
 //! [lease](super::lease), so a router asks for it once.
 
 use std::cell::RefCell;
@@ -8,14 +9,19 @@ use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
 use invalidation::internal::has_read_lease;
+use servers::clock::Micros;
 
+use super::member::Member;
 use super::missed::Missed;
 use super::owners::Owners;
 use super::pace::Pace;
 use super::restore::Repairs;
-use super::rivals::Rivals;
+use super::rivals::{Demand, Rivals};
+use super::staged::{self, Aborted, Staged};
+use super::staging::Permit;
 use super::write::{Order, Purpose, Written, write};
-use crate::route::engine::queues::KeyQueues;
+use crate::counters::write_paths::WritePath;
+use crate::route::engine::queues::{KeyQueues, Place};
 use crate::route::engine::{TaskContext, renewal};
 use crate::route::pool::held::Held;
 use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
@@ -60,6 +66,7 @@ pub(super) struct Writes {
     pace: Pace,
     lease_wait_max: Duration,
     shared: Arc<SharedWrites>,
+    permit: Arc<Permit>,
 }
 
 fn no_lease() -> Reply {
@@ -67,7 +74,7 @@ fn no_lease() -> Reply {
 }
 
 impl Writes {
-    pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>) -> Self {
+    pub(super) fn new(owners: &Rc<Owners>, shared: &Arc<SharedWrites>, permit: Arc<Permit>) -> Self {
         let timeouts = owners.members.iter().map(|member| member.server.server_timeout);
         Self {
             lease_wait_max: LEASE_AFTER_TIMEOUT.saturating_add(timeouts.fold(SHORT_DEFAULT, Duration::max)),
@@ -75,31 +82,88 @@ impl Writes {
             repairs: Repairs::new(owners),
             pace: Pace::new(owners),
             shared: Arc::clone(shared),
+            permit,
         }
     }
 
     pub(super) async fn write(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        let found = self.read_before_add(request, cx).await;
+        let replicas = self.owners.in_order(&request.key, &request.hashed).holders;
+        let found = self.read_before_add(&replicas, request, cx).await;
         if let Some(refusal) = found.and_then(|held| held.refusal(request)) {
             return refusal;
         }
-        let mut purpose = match found {
-            Some(Held::Nothing) => Purpose::NewItem,
-            _ => Purpose::Commands,
-        };
-        // A set that fails costs its item, so the wait begins again after a pause of the router.
         let arrived = cx.now();
+        let queues = self.shared.queues(&request.key);
+        let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
+        cx.worker().has_joined_line.set(true);
+        let paths = &cx.worker().counters.write_paths;
+        let answered = place.result().await;
+        let obstacle = self.obstacle(&replicas, request, cx);
+        if let Some(reply) = answered {
+            paths.count(obstacle.unwrap_or(WritePath::Contested));
+            return reply;
+        }
+        let began = cx.now();
+        let staged = match obstacle {
+            Some(reason) => Staged::Aborted(Aborted::before_start(reason)),
+            // The leader path runs all waiting writes at the cost of one.
+            None if place.has_followers() => Staged::Aborted(Aborted::before_start(WritePath::Contested)),
+            None => staged::write(&self.owners, &replicas, request, cx).await,
+        };
+        match staged {
+            Staged::Done(reply) => {
+                paths.count(WritePath::Staged);
+                self.pace.note(&self.owners, request, began, &reply, cx);
+                reply
+            }
+            Staged::Failed => {
+                paths.count(WritePath::Late);
+                staged::in_doubt()
+            }
+            Staged::Aborted(aborted) => {
+                paths.count(aborted.reason);
+                let purpose = match found {
+                    Some(Held::Nothing) => Purpose::NewItem,
+                    _ => Purpose::Commands,
+                };
+                Box::pin(self.through_leader((request, purpose, arrived), place, aborted, cx)).await
+            }
+        }
+    }
+
+    /// Why a write cannot be staged now.
+    fn obstacle(&self, replicas: &[&Member], request: &OwnedRequest, cx: &TaskContext) -> Option<WritePath> {
+        let permitted = self.permit.path();
+        let demand = || (self.shared.rivals).demand(cluster::spooky64(&request.key), cx.worker().unix_us());
+        if permitted != WritePath::Staged {
+            Some(permitted)
+        } else if self.owners.is_changing() {
+            Some(WritePath::Resize)
+        } else if let Some(obstacle) = staged::obstacle(replicas, &request.key) {
+            Some(obstacle)
+        } else if !request.can_be_staged() {
+            Some(WritePath::Command)
+        } else if demand() == Demand::Contested {
+            Some(WritePath::Contested)
+        } else {
+            None
+        }
+    }
+
+    /// Runs the request that is first in its key's queue, and with it those that wait there.
+    async fn through_leader<'m>(
+        &'m self,
+        (request, mut purpose, arrived): (&Rc<OwnedRequest>, Purpose, Micros),
+        place: Place<'_, OwnedRequest, Reply>,
+        mut aborted: Aborted<'m>,
+        cx: &TaskContext,
+    ) -> Reply {
+        // A set that fails costs its item, so the wait begins again after a pause of the router.
         let deadline = || {
             arrived
                 .max(cx.worker().resumed_at.get())
                 .after(self.lease_wait_max)
         };
-        let queues = self.shared.queues(&request.key);
-        let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
-        cx.worker().has_joined_line.set(true);
-        if let Some(reply) = place.result().await {
-            return reply;
-        }
         let waiting = RefCell::default();
         let batch = || {
             waiting.replace(place.waiting(BATCH_MAX));
@@ -110,11 +174,19 @@ impl Writes {
         let mut attempts = 0;
         while cx.now() < deadline() {
             attempts += 1;
-            if self.owners.are_members
-                && let Err(error) = self.await_attempt(request, attempts, cx).await
-            {
-                return error;
+            if aborted.missed.is_none() {
+                if self.owners.are_members
+                    && let Err(error) = self.await_attempt(request, attempts, cx).await
+                {
+                    return error;
+                }
+                if let Some(doubt) = aborted.doubt.take()
+                    && !doubt.dispel(cx).await
+                {
+                    return staged::in_doubt();
+                }
             }
+            let missed = aborted.missed.take().unwrap_or_else(|| Missed::new(&self.owners));
             let order = Order {
                 request,
                 batch: &batch,
@@ -125,7 +197,7 @@ impl Writes {
                 replies,
                 lacking,
                 began,
-            }) = write(&self.owners, &self.shared.rivals, order, cx).await
+            }) = write(&self.owners, &self.shared.rivals, order, missed, cx).await
             else {
                 continue;
             };
@@ -194,16 +266,22 @@ impl Writes {
     /// What a get would find at once. An item refuses the `add`, so clients that wait for a lock do not delay its holder.
     ///
     /// A follower can hold a marker that the leader never had, so only a lease decides about markers.
-    async fn read_before_add(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Option<Held> {
+    async fn read_before_add(
+        &self,
+        replicas: &[&Member],
+        request: &Rc<OwnedRequest>,
+        cx: &TaskContext,
+    ) -> Option<Held> {
         if request.op != Op::Add || request.key.ends_with(MARKER_SUFFIX) {
             return None;
         }
-        let mut holders = self
-            .owners
-            .in_order(&request.key, &request.hashed)
-            .holders
-            .into_iter();
-        let first = holders.find(|member| member.may_read(&request.key) && !member.has_failed.get())?;
+        let first = match self.obstacle(replicas, request, cx) {
+            // `prepare` is refused just as soon as a distant replica is read.
+            None => self.owners.near(&request.into())?,
+            Some(_) => replicas
+                .iter()
+                .find(|member| member.may_read(&request.key) && !member.has_failed.get())?,
+        };
         let held = Held::of(&first.ask(&Rc::new(request.describe()?), cx).await);
         first.has_failed.set(held.is_err());
         held.ok().filter(|_| first.may_read(&request.key))
@@ -219,12 +297,36 @@ impl Writes {
             deadline: cx.now().after(self.lease_wait_max),
         };
         while cx.now() < order.deadline
-            && let Some(written) = write(&self.owners, &self.shared.rivals, order, cx).await
+            && let Some(written) = write(
+                &self.owners,
+                &self.shared.rivals,
+                order,
+                Missed::new(&self.owners),
+                cx,
+            )
+            .await
         {
             if !written.replies.is_empty() {
                 return None;
             }
         }
         Some(no_lease())
+    }
+
+    /// Makes one attempt to end the key's abandoned stages, so that all owners show its value.
+    pub(super) async fn recover(&self, request: &OwnedRequest, cx: &TaskContext) {
+        let Some(request) = &request.peek().map(Rc::new) else {
+            return;
+        };
+        let order = Order {
+            request,
+            batch: &|| vec![Rc::clone(request)],
+            purpose: Purpose::Recovery,
+            deadline: cx.now().after(self.lease_wait_max),
+        };
+        let missed = Missed::new(&self.owners);
+        if let Some(written) = Box::pin(write(&self.owners, &self.shared.rivals, order, missed, cx)).await {
+            self.repairs.begin(&written.lacking, request, cx);
+        }
     }
 }

@@ -1,0 +1,92 @@
+//! Counts the writes to pools with replicas by the path that they have taken.
+
+use service::counter::Counter;
+
+/// A write is staged, or takes the leader path for one of these reasons.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WritePath {
+    /// The router has no coordinator, or another router may not know stages.
+    Routers,
+    Staged,
+    /// `--no-staged-writes`.
+    Off,
+    /// The replicas of a key do not follow from the key alone.
+    Layout,
+    /// A replica is on a server that has no stages.
+    Servers,
+    Resize,
+    /// A replica is failing, is being refilled, or has just had pending deletes.
+    Unwell,
+    /// The command cannot be staged, or its value is too large.
+    Command,
+    /// Another write of the key is running.
+    Contested,
+    /// A server is stopping or has no room for the stage, or the item is large, stale or on flash.
+    Declined,
+    /// Only some replicas have the item.
+    Differ,
+    /// A replica has answered late, or not at all.
+    Late,
+}
+
+impl WritePath {
+    /// In the order of the variants.
+    pub(crate) const ALL: [Self; 12] = [
+        Self::Routers,
+        Self::Staged,
+        Self::Off,
+        Self::Layout,
+        Self::Servers,
+        Self::Resize,
+        Self::Unwell,
+        Self::Command,
+        Self::Contested,
+        Self::Declined,
+        Self::Differ,
+        Self::Late,
+    ];
+
+    /// The labels `path` and `reason`.
+    pub(crate) const fn labels(self) -> (&'static str, &'static str) {
+        let reason = match self {
+            Self::Staged => return ("staged", "none"),
+            Self::Routers => "routers",
+            Self::Off => "off",
+            Self::Layout => "layout",
+            Self::Servers => "servers",
+            Self::Resize => "resize",
+            Self::Unwell => "unwell",
+            Self::Command => "command",
+            Self::Contested => "contested",
+            Self::Declined => "declined",
+            Self::Differ => "differ",
+            Self::Late => "late",
+        };
+        ("leader", reason)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ByWritePath([Counter; WritePath::ALL.len()]);
+
+impl ByWritePath {
+    pub(crate) fn count(&self, path: WritePath) {
+        self.0[path as usize].add(1);
+    }
+
+    pub(crate) fn get(&self, path: WritePath) -> u64 {
+        self.0[path as usize].get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::WritePath;
+
+    #[test]
+    fn each_path_is_listed_at_its_number() {
+        for (number, path) in WritePath::ALL.into_iter().enumerate() {
+            assert_eq!(path as usize, number);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Recovers the abandoned stages whose keys no client asks for. A refill or a resize would not copy their values, and an
+//! orderly stop would not save them. The control task starts a sweep when a server reports overdue stages.
+
+use std::rc::Rc;
+
+use super::keep_alive::keys_in;
+use super::member::Member;
+use super::writes::Writes;
+use crate::route::engine::TaskContext;
+use crate::route::engine::task::join_all;
+use crate::wire::request::{Op, OwnedRequest};
+
+/// The memo of the task that runs a sweep.
+pub(crate) const SWEEP: u64 = u64::MAX - 2;
+
+/// Asks each server for its overdue stages, and recovers their keys side by side.
+pub(super) async fn sweep(writes: &Writes, cx: &TaskContext) {
+    let list = Rc::new(OwnedRequest::stats(b"stages"));
+    let sweep_one = async |member: &Member| {
+        let keys = keys_in(&member.ask(&list, cx).await, b"STAT stage ");
+        let recoveries = keys.iter().map(|key| Box::pin(recover(writes, member, key, cx)));
+        join_all(recoveries.collect()).await;
+    };
+    let members = writes.owners.members.iter().filter(|member| member.has_stages());
+    join_all(members.map(|member| Box::pin(sweep_one(member))).collect()).await;
+}
+
+async fn recover(writes: &Writes, member: &Member, key: &[u8], cx: &TaskContext) {
+    let request = OwnedRequest::sample(Op::Get, key);
+    if writes
+        .owners
+        .in_order(key, key)
+        .everyone()
+        .iter()
+        .any(|owner| owner.is(member))
+    {
+        writes.recover(&request, cx).await;
+    } else if let Some(delete) = request.delete() {
+        // The key has moved to other servers since.
+        member.ask(&Rc::new(delete), cx).await;
+    }
+}
