@@ -11,4 +11,5 @@ mod mistakes;
 mod networks;
 mod restarts;
 mod site;
+mod staged;
 mod upkeep;
