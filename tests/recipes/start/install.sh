@@ -1,10 +1,25 @@
 # shellcheck shell=bash
-needs systemd-sysusers
+needs root systemd-sysusers
+mount -t tmpfs tmpfs /dev/shm
+HOME=$PWD XDG_STATE_HOME='' start 'hearth serve'
+cache=$!
+eventually curl -fsS http://127.0.0.1:9311/readyz
+run 'set greeting'
+prints '<html' curl -fsS http://127.0.0.1:9311
+stop "$cache" INT
+
 private /etc
 private /usr
-mkdir -p .cargo/bin ops /etc/systemd/system
+mkdir -p .cargo/bin ops /etc/systemd/system target-machine
 ln -s "$WORK/bin/hearth" .cargo/bin/
 ln -s "$ROOT/ops/systemd" ops/
-HOME=$PWD run systemd-sysusers
-prints '^hearth ' /usr/bin/hearth --version
+scp() { cp "${@:1:$#-1}" target-machine/; }
+HOME=$PWD run scp
+
+# The other machine has only what was copied.
+rm -r .cargo ops
+cd target-machine || exit
+sudo() { "$@"; }
+run systemd-sysusers
+says 'hearth [0-9]+\.[0-9]+'
 prints 'hearth\) groups' id hearth
