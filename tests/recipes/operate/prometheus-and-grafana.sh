@@ -12,6 +12,7 @@ block 'targets:' >ops/prometheus/targets/router.yml
 run 'prometheus --config.file' 's/^prometheus/on 1 &/'
 eventually prints '"3"' query 'sum(up{job="router"})'
 eventually prints '"3"' query 'count(cache_node_items)'
-start 'hearth run' 's/^hearth/on 1 &/'
+# shellcheck disable=SC2046 # The option and its value are two words.
+on 1 hearth run --router 127.0.0.1:11211 --allow-writes --time-scale 10 $(grep -o -- '--prom [0-9.:]*' "$ROOT/docs/$PAGE") >"$WORK/output.run" 2>&1 &
 eventually prints '"1"' query 'sum(up{job="loadtest"})'
 prints '"0"' query 'count(up{job!="loadtest"} == 0) or vector(0)'
