@@ -48,6 +48,8 @@ struct Counter {
     key: String,
     /// The results of its increments. `None` until it is created.
     results: Option<BTreeSet<u64>>,
+    /// How many increments were sent, whatever their replies.
+    sent: u64,
 }
 
 pub(super) struct Users {
@@ -124,6 +126,7 @@ impl Users {
         Counter {
             key: self.new_key("counter"),
             results: None,
+            sent: 0,
         }
     }
 
@@ -277,11 +280,17 @@ impl Users {
             }
             return;
         };
+        self.counters.borrow_mut()[place].sent += 1;
         let reply = self.ask(client, &key, format!("incr {key} 1\r\n")).await;
         let counter = &mut self.counters.borrow_mut()[place];
         let (Some(results), true) = (&mut counter.results, counter.key == key) else {
             return;
         };
+        // No limit of the design excuses an increment that has counted twice.
+        if reply.parse::<u64>().is_ok_and(|result| result > counter.sent) {
+            let what = format!("{key} is {reply} after {} increments", counter.sent);
+            self.world.fail(Broken::WrongReply, what);
+        }
         let is_lost = match reply.parse::<u64>() {
             Ok(result) => result <= highest || !results.insert(result),
             Err(_) => reply == "NOT_FOUND",
