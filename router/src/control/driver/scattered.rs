@@ -1,5 +1,9 @@
-//! Old values in pools whose keys lie by no single rule. A router finds them by comparing its configurations. This
-//! module finds them from a pool's record, for a router that has missed a change.
+//! Finds stale values in scattered pools, which place their keys by no single rule.
+//!
+//! A server of such a pool can have several roles, and each role gives it a share of the keys. When a resize takes keys
+//! from one role, the server may still be asked for them in another, so it must delete them. A router usually finds
+//! these losses by comparing its old and its new configuration. A router that has missed the resize cannot do that, so
+//! this module derives them from the earlier server lists in the pool's record.
 
 use cluster::transition::{Phase, addresses};
 use coordination::records::PoolRecord;
@@ -9,38 +13,43 @@ use crate::control::clean_ups::{Loss, Shares, StaleKeys};
 use crate::control::layout::{Placement, SCATTERED};
 
 impl Driver {
-    /// The keys that have left a role of the server at `address`, and that the record still lists as not deleted.
+    /// The keys that the server at `address` has lost in one of its roles, and that the record does not list as deleted.
     pub(super) fn recorded_losses(&mut self, pool: &str, record: &PoolRecord, address: &str) -> Vec<Loss> {
-        let mut lists = record
-            .placed_by(address)
-            .filter(|_| record.unclean.contains(address))
-            .unwrap_or_default();
-        lists.extend((record.phase == Phase::Settle).then_some(record.old.as_slice()));
+        // The earlier server lists under which the server may have received keys.
+        let mut former_lists = if record.unclean.contains(address) {
+            record.placed_by(address).unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+        if record.phase == Phase::Settle {
+            former_lists.push(record.old.as_slice());
+        }
+
         let base = self.base();
-        let losses = lists.into_iter().filter_map(|servers| {
-            let servers = servers.to_vec();
-            let former = self.builder.find(
-                &base,
-                pool,
-                &Placement {
-                    servers,
-                    ..Placement::after(record)
-                },
-            )?;
-            Some(Shares::of([&former.view], |_| None).losses(address, &self.moved.clean_ups().shares))
-        });
-        losses.flatten().collect()
+        let mut losses = Vec::new();
+        for servers in former_lists {
+            let placement = Placement {
+                servers: servers.to_vec(),
+                ..Placement::after(record)
+            };
+            let Some(former_pool) = self.builder.find(&base, pool, &placement) else {
+                continue;
+            };
+            let former_shares = Shares::of([&former_pool.view], |_pool| None);
+            let current_shares = &self.moved.clean_ups().shares;
+            losses.extend(former_shares.losses(address, current_shares));
+        }
+        losses
     }
 
-    /// Keeps this router from reading what the cluster has yet to delete.
+    /// Blocks this router's reads of the keys in scattered pools that the cluster has yet to delete.
     pub(super) fn mark_scattered(&mut self) {
         let mut records = self.seen.followed.clone();
         records.retain(|pool, record| record.hash == SCATTERED && self.layout.record_of(pool).is_some());
         for (pool, record) in &records {
             for address in addresses(&record.new) {
-                if let Some(stale) =
-                    StaleKeys::of_losses(&address, self.recorded_losses(pool, record, &address))
-                {
+                let losses = self.recorded_losses(pool, record, &address);
+                if let Some(stale) = StaleKeys::of_losses(&address, losses) {
                     self.moved.mark_stale(stale);
                     self.hold_stale_keys();
                 }
