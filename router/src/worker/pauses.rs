@@ -1,5 +1,11 @@
-//! Handles pauses of the router itself, for example while its virtual machine is moved. They cost its clients time, and
-//! no hits.
+//! Handles pauses of the router itself, for example while its virtual machine is moved. A pause should cost the clients
+//! time, but no hits. It has three effects on a worker:
+//!
+//! - Timeouts have passed, although the servers may have replied in time. `excuse_servers` postpones them.
+//! - Leases have ended, so gets would miss. `awaits_leases` starts a [`Recovery`], in which new requests wait for the
+//!   leases to be renewed.
+//! - Writes have waited in their sockets, and their clients may have written the keys again at another router. Until
+//!   `catch_up` has seen the sockets drained, `was_left_in_pause` checks each write for that.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,12 +35,14 @@ const CROWDED_SOCKETS: usize = 512;
 const DRAINED_ITERATIONS: u8 = 3;
 
 impl Core {
-    /// Finds out whether a worker that has not run since `before` was paused, or only idle.
-    fn notice_pause(&mut self, before: Micros) {
-        if before.after(PAUSE_MIN) <= self.now
-            && let resumed_at_us = self.common.timer.resumed_at_us()
-            && resumed_at_us > self.began_micros + before.0
-        {
+    /// Records the end of a pause, if the process was paused since the worker `last_ran`. It may only have been idle.
+    fn notice_pause(&mut self, last_ran: Micros) {
+        if self.now < last_ran.after(PAUSE_MIN) {
+            return;
+        }
+        let resumed_at_us = self.common.timer.resumed_at_us();
+        let last_ran_us = self.began_micros + last_ran.0;
+        if resumed_at_us > last_ran_us {
             self.common.resumed_at_us.fetch_max(resumed_at_us, Relaxed);
             self.calls.worker.resumed_at.set(self.now);
         }
@@ -48,31 +56,37 @@ impl Core {
             && Micros(self.now_us()) < Micros(resumed_at_us).after(CATCH_UP_MAX)
     }
 
-    /// Ends an iteration in which so many `sockets` were ready. The worker has caught up when it has drained its listen
-    /// queue and its sockets once.
+    /// Ends an iteration of the event loop after a pause. The worker has caught up when [`DRAINED_ITERATIONS`] in a row
+    /// have left no input unread.
     #[cold]
-    pub(super) fn catch_up(&mut self, sockets: usize) {
-        let is_drained = sockets < CROWDED_SOCKETS && self.ready.is_empty();
-        self.drained_iterations = if is_drained {
-            self.drained_iterations + 1
-        } else {
-            0
-        };
+    pub(super) fn catch_up(&mut self, ready_sockets: usize) {
+        let is_drained = ready_sockets < CROWDED_SOCKETS && self.ready.is_empty();
+        if !is_drained {
+            self.drained_iterations = 0;
+            return;
+        }
+        self.drained_iterations += 1;
         if self.drained_iterations == DRAINED_ITERATIONS {
-            (self.caught_up_with_us, self.drained_iterations) = (self.common.resumed_at_us.load(Relaxed), 0);
+            self.caught_up_with_us = self.common.resumed_at_us.load(Relaxed);
+            self.drained_iterations = 0;
         }
     }
 
-    /// Whether a write that is read after a pause must count as never sent. Its client may have written the key again at
-    /// another router.
+    /// Whether a write that is read after a pause must count as never sent, because its client has closed the connection.
+    /// That client may have written the key again at another router.
     #[cold]
-    pub(super) fn was_left_in_pause(&mut self, id: ClientId, op: Op, whom: (ReplyTo, bool)) -> bool {
-        Fate::of(op, Event::LeftInPause(self.errors_for(whom))) == Fate::Forgotten
-            && (self.sessions.clients.get_mut(id))
-                .is_some_and(|client| client.socket.has_peer_closed(&client.waker))
+    pub(super) fn was_left_in_pause(&mut self, id: ClientId, op: Op, reply_to: (ReplyTo, bool)) -> bool {
+        let fate = Fate::of(op, Event::LeftInPause(self.errors_for(reply_to)));
+        if fate != Fate::Forgotten {
+            return false;
+        }
+        let Some(client) = self.sessions.clients.get_mut(id) else {
+            return false;
+        };
+        client.socket.has_peer_closed(&client.waker)
     }
 
-    /// Lets no request time out at once if the timer that was `due` is late. Its reply may have arrived meanwhile.
+    /// Postpones the servers' timeouts if the timer that was `due` has fired late. Replies may have arrived meanwhile.
     pub(super) fn excuse_servers(&mut self, due: Micros) {
         let late_micros = self.now.0.saturating_sub(due.0);
         if late_micros > GAP_MIN_MICROS && !host::without(host::Rule::PausesAreExcused) {
@@ -81,10 +95,10 @@ impl Core {
     }
 
     /// Handles a worker that may have been paused. Returns whether requests must wait for leases that have ended since the
-    /// worker last ran, at the time `before`.
+    /// worker `last_ran`.
     #[cold]
-    pub(super) fn awaits_leases(&mut self, before: Micros) -> bool {
-        self.notice_pause(before);
+    pub(super) fn awaits_leases(&mut self, last_ran: Micros) -> bool {
+        self.notice_pause(last_ran);
         if let Some(recovery) = &self.recovery {
             if recovery.is_over(self.now) {
                 self.recovery = None;
@@ -92,30 +106,37 @@ impl Core {
             }
             return self.recovery.is_some();
         }
-        let pause = self.began_micros + before.0 + 1..=self.began_micros + self.now.0;
-        let accounts = self.servers.iter().map(|(_, upstream)| &upstream.account);
-        let servers = Vec::from_iter(
-            accounts
-                .filter(|account| pause.contains(&lease_end(account)))
-                .cloned(),
-        );
-        let has_closed = self.is_open && !self.shared.gate.is_open_at(*pause.end());
-        let is_blind = self.lease_until > before
+
+        // A gap can have ended the leases of single servers, closed the gate, or ended the router's own read lease.
+        let servers = self.servers_with_lease_ended_since(last_ran);
+        let has_gate_closed = self.is_open && !self.shared.gate.is_open_at(self.now_us());
+        let has_read_lease_ended = self.lease_until > last_ran
             && self.lease_until <= self.now
             && self.shared.invalidations.check_lease().is_zero();
-        if !self.is_open
-            || servers.is_empty() && !has_closed && !is_blind
-            || host::without(host::Rule::PausesAreExcused)
-        {
+        let has_any_ended = !servers.is_empty() || has_gate_closed || has_read_lease_ended;
+        if !self.is_open || !has_any_ended || host::without(host::Rule::PausesAreExcused) {
             return false;
         }
-        let longest = if self.settings.member.is_some() {
+
+        let wait_max = if self.settings.member.is_some() {
             WAIT_AFTER_PAUSE
         } else {
             RECOVERY_MAX
         };
-        self.begin_recovery(servers, self.now.after(longest));
+        self.begin_recovery(servers, self.now.after(wait_max));
         true
+    }
+
+    /// The servers whose read leases have ended between the time when the worker `last_ran` and now.
+    fn servers_with_lease_ended_since(&self, last_ran: Micros) -> Vec<Arc<ServerBacklog>> {
+        let gap_us = (self.began_micros + last_ran.0 + 1)..=self.now_us();
+        let mut servers = Vec::new();
+        for (_, upstream) in self.servers.iter() {
+            if gap_us.contains(&lease_end(&upstream.account)) {
+                servers.push(Arc::clone(&upstream.account));
+            }
+        }
+        servers
     }
 
     /// Lets new requests wait for the read lease, and for the leases of these `servers`.
