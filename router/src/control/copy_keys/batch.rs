@@ -1,5 +1,14 @@
-//! Copies one batch of items between two servers: claims the keys at the new one, reads them at the old one, and
-//! stores them under their placeholders. It goes in portions that fit into the windows of both servers.
+//! Migrates one batch of items from an old server to a new one.
+//!
+//! A batch is cut into portions that fit into the windows of both servers. Each portion takes these steps:
+//!
+//! 1. Store a placeholder for each key at the new server, unless the key is there already. A client's write removes the
+//!    placeholder, so that the migration cannot overwrite that write with a stale value.
+//! 2. In a pool with replicas, leave out the keys whose lease a write has taken at either server.
+//! 3. Read the items at the old server, except those with a pending delete.
+//! 4. Replace each placeholder with its item, or give it back if there is none.
+//!
+//! The keys that the new server still lacks afterwards are tried again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -75,35 +84,43 @@ impl Batches<'_> {
         let Ok(items) = to.would_keep(items).await else {
             return Ok(Err(Missed::NewOwner));
         };
-        self.moving
-            .counters
-            .cold
-            .fetch_add((listed - items.len()) as u64, Relaxed);
+        let too_cold = listed - items.len();
+        self.moving.counters.cold.fetch_add(too_cold as u64, Relaxed);
         let in_use = usage::in_use(&items);
-        let (mut rest, mut copied) = (Vec::from_iter(&items), 0);
+        let mut rest = Vec::from_iter(&items);
+        let mut copied = 0;
         let mut slow_tries = 0;
         for attempt in 0..CONTESTED_TRIES {
-            let (mut again, mut has_expired, mut is_sifted) = (BTreeSet::new(), false, false);
-            let mut open = VecDeque::from(rest.clone());
-            while !open.is_empty() && !self.copying.is_stopped() {
-                let ended = match self.copy_portion(from, to, &mut open, &in_use).await? {
-                    Ok(ended) => ended,
+            let mut retry_keys: BTreeSet<&[u8]> = BTreeSet::new();
+            let mut has_expired = false;
+            let mut has_checked_lacking = false;
+            let mut untried = VecDeque::from(rest.clone());
+            while !untried.is_empty() && !self.copying.is_stopped() {
+                let outcome = match self.copy_portion(from, to, &mut untried, &in_use).await? {
+                    Ok(outcome) => outcome,
                     Err(missed) => return Ok(Err(missed)),
                 };
-                if ended.stored > 0 {
+                if outcome.stored > 0 {
                     self.copying.advance();
-                } else if !std::mem::replace(&mut is_sifted, true)
-                    && keep_lacking(to, &mut open, &in_use).await.is_err()
-                {
-                    return Ok(Err(Missed::NewOwner));
+                } else if !has_checked_lacking {
+                    // The new server may have the other items of the batch too.
+                    has_checked_lacking = true;
+                    if keep_lacking(to, &mut untried, &in_use).await.is_err() {
+                        return Ok(Err(Missed::NewOwner));
+                    }
                 }
-                (copied, has_expired) = (copied + ended.stored, has_expired || ended.has_expired);
-                // The server may be full for good, so a refused item gets one more try.
-                let refused = ended.refused.into_iter().filter(|_| attempt == 0);
-                again.extend(ended.lacking.into_iter().chain(refused));
+                copied += outcome.stored;
+                has_expired |= outcome.has_expired;
+                retry_keys.extend(outcome.lacking);
+                // The server may be full for good, so a refused item gets only one more try.
+                if attempt == 0 {
+                    retry_keys.extend(outcome.refused);
+                }
             }
-            rest.retain(|item| again.contains(&item.key[..]));
-            slow_tries += usize::from(has_expired);
+            rest.retain(|item| retry_keys.contains(&item.key[..]));
+            if has_expired {
+                slow_tries += 1;
+            }
             if rest.is_empty() || self.copying.is_stopped() {
                 return Ok(Ok(copied));
             }
@@ -128,81 +145,76 @@ impl Batches<'_> {
         to: &mut NewOwner,
         items: &mut VecDeque<&'k Listed>,
         in_use: &InUse<'_>,
-    ) -> io::Result<Result<Ended<'k>, Missed>> {
-        let cost = |item: &&Listed| REQUEST_BYTES + usize::try_from(item.size_bytes).unwrap_or(0);
-        let least = items.front().map_or(0, cost);
-        let at_source = self.window.enter(least, items.iter().map(cost).sum()).await;
-        let at_target = to.window.enter(least, at_source.bytes).await;
-        let (mut keys, mut bytes, mut took) = (Vec::new(), 0, Took::default());
-        while let Some(item) = items.pop_front_if(|item| bytes + cost(&&**item) <= at_target.bytes) {
+    ) -> io::Result<Result<Outcome<'k>, Missed>> {
+        let first_bytes = items.front().map_or(0, |item| window_bytes(item));
+        let all_bytes = items.iter().map(|item| window_bytes(item)).sum();
+        let source_room = self.window.enter(first_bytes, all_bytes).await;
+        let target_room = to.window.enter(first_bytes, source_room.bytes).await;
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        while let Some(item) = items.pop_front_if(|item| bytes + window_bytes(item) <= target_room.bytes) {
             keys.push(&item.key[..]);
-            bytes += cost(&item);
+            bytes += window_bytes(item);
         }
-        let (connection, mut occupied, began) = (&mut to.connection, Vec::new(), clock::now());
-        let mut ended = match self
-            .copy_once((from, connection), &keys, in_use, &mut occupied, &mut took)
-            .await?
-        {
-            Ok(ended) => ended,
+
+        let to = &mut to.connection;
+        let mut occupied = Vec::new();
+        let mut took = Took::default();
+        let began = clock::now();
+        let copied = self
+            .copy_once(from, to, &keys, in_use, &mut occupied, &mut took)
+            .await?;
+        let mut outcome = match copied {
+            Ok(outcome) => outcome,
             Err(missed) => return Ok(Err(missed)),
         };
         // Servers count whole seconds, so a placeholder can end a second early.
-        ended.has_expired =
-            !ended.lacking.is_empty() && clock::now() - began >= CLAIM_TTL - Duration::from_secs(1);
-        // The placeholder of another copy may be in the way. That copy may fail, or its router may have stopped.
-        occupied.append(&mut ended.lacking);
-        let Ok(lacking) = without_item(connection, &occupied, in_use).await else {
+        outcome.has_expired =
+            !outcome.lacking.is_empty() && clock::now() - began >= CLAIM_TTL - Duration::from_secs(1);
+        // The placeholder of another migration may be in the way. That one may fail, or its router may have stopped.
+        occupied.append(&mut outcome.lacking);
+        let Ok(lacking) = without_item(to, &occupied, in_use).await else {
             return Ok(Err(Missed::NewOwner));
         };
+        outcome.lacking = lacking;
+
         // A portion whose keys were all there already shows nothing about the source.
-        if ended.stored > 0 || ended.has_expired {
-            at_source.end_after(bytes, took.at_source);
+        if outcome.stored > 0 || outcome.has_expired {
+            source_room.end_after(bytes, took.at_source);
         }
-        at_target.end_after(bytes, took.at_target);
-        Ok(Ok(Ended { lacking, ..ended }))
+        target_room.end_after(bytes, took.at_target);
+        Ok(Ok(outcome))
     }
 
-    /// Makes one attempt for each key. Adds the keys that could not be claimed to `occupied`.
+    /// Makes one attempt for each key. Adds the keys that another item, placeholder or lease has blocked to `occupied`.
     async fn copy_once<'k>(
         &self,
-        (from, to): (&mut Connection, &mut Connection),
+        from: &mut Connection,
+        to: &mut Connection,
         keys: &[&'k [u8]],
         in_use: &InUse<'_>,
         occupied: &mut Vec<&'k [u8]>,
         took: &mut Took,
-    ) -> io::Result<Result<Ended<'k>, Missed>> {
-        let placeholder = |key: &[u8], wire: &mut BytesMut| {
-            write_placeholder(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
-        };
-        let Ok(placeholders) = timed(
-            &mut took.at_target,
-            ask_each(to, keys.iter().copied(), placeholder),
-        )
-        .await
-        else {
+    ) -> io::Result<Result<Outcome<'k>, Missed>> {
+        let claimed = timed(&mut took.at_target, store_placeholders(to, keys, occupied)).await;
+        let Ok(Claimed { keys, placeholders }) = claimed else {
             self.moving.lose_placeholder();
             return Ok(Err(Missed::NewOwner));
         };
-        let placed = keys.iter().zip(placeholders).filter_map(|(key, reply)| {
-            if reply.as_ref()?.kind() == Kind::NotStored {
-                occupied.push(key);
-                return None;
-            }
-            let placed = reply.filter(|reply| reply.kind() == Kind::Stored)?;
-            Some((
-                *key,
-                placed.meta_flag(b'c').filter(|placeholder| *placeholder != 0)?,
-            ))
-        });
-        let (keys, placeholders): (Vec<&[u8]>, Vec<u64>) = placed.unzip();
+
         // A write that has the key's lease may already have claimed or announced the new server. The key is tried again.
-        let Ok(mut busy) = self.leases(to, &keys).await else {
+        let Ok(mut leased) = self.leases(to, &keys).await else {
             self.moving.lose_placeholder();
             return Ok(Err(Missed::NewOwner));
         };
-        let at_source = self.leases(from, &keys).await;
-        let mut failure = at_source.map(|taken| busy.extend(taken)).err();
-        occupied.extend(&busy);
+        // If the old server fails, the placeholders must still be given back. So its error is returned only at the end.
+        let mut source_error = None;
+        match self.leases(from, &keys).await {
+            Ok(leased_at_source) => leased.extend(leased_at_source),
+            Err(error) => source_error = Some(error),
+        }
+        occupied.extend(&leased);
+
         // Check for pending deletes only after claiming the keys. A write that missed the old server before the
         // claim has a pending delete by now, and a later write removes the placeholder.
         // Routers without a coordinator flag a whole replica instead, which only the second check sees.
@@ -212,51 +224,69 @@ impl Batches<'_> {
         };
         // No item can have the key " ", so this tests whether reads are blocked for the whole server.
         let is_closed = !may_read(b" ");
-        let is_open = !is_closed && replica.is_readable();
-        // With the flag `u`, the read does not make the item popular at the old server.
+        let may_read_all = !is_closed && replica.is_readable();
         let read = |key: &[u8], wire: &mut BytesMut| {
-            (failure.is_none() && !busy.contains(key) && (is_open || may_read(key))).then(|| {
-                match self.is_mending {
-                    true => usage::write_question(wire, key),
-                    false => peek(wire, key, b"tfcvu"),
-                }
-            })?
+            let is_readable =
+                source_error.is_none() && !leased.contains(key) && (may_read_all || may_read(key));
+            if !is_readable {
+                return None;
+            }
+            if self.is_mending {
+                usage::write_question(wire, key)
+            } else {
+                // With the flag `u`, the read does not make the item popular at the old server.
+                peek(wire, key, b"tfcvu")
+            }
         };
         let found = timed(&mut took.at_source, ask_each(from, keys.iter().copied(), read)).await;
-        let found = found.map_err(|error| failure = Some(error)).unwrap_or_default();
+        let found = match found {
+            Ok(found) => found,
+            Err(error) => {
+                source_error = Some(error);
+                Vec::new()
+            }
+        };
         let items = Vec::from_iter(found.iter().map(|reply| reply.as_ref()?.item()));
         if items.iter().flatten().any(|item| item.is_stale) {
-            failure = return_tokens(from, keys.iter().copied(), &found).await.err();
+            source_error = return_tokens(from, keys.iter().copied(), &found).await.err();
         }
-        let usages = Vec::from_iter(keys.iter().zip(&found).map(|(key, reply)| match self.is_mending {
-            true => Usage::in_reply(reply.as_ref()?),
-            false => in_use.get(key).copied(),
+        let usages = Vec::from_iter(keys.iter().zip(&found).map(|(key, reply)| {
+            if self.is_mending {
+                Usage::in_reply(reply.as_ref()?)
+            } else {
+                in_use.get(key).copied()
+            }
         }));
-        let ended = timed(
-            &mut took.at_target,
-            self.end_placeholders(to, &keys, &placeholders, items, usages),
-        )
-        .await;
-        let ended = ended.inspect_err(|_| self.moving.lose_placeholder());
-        match failure {
+
+        let ending = self.end_placeholders(to, &keys, &placeholders, items, usages);
+        let outcome = timed(&mut took.at_target, ending).await;
+        if outcome.is_err() {
+            self.moving.lose_placeholder();
+        }
+        match source_error {
             Some(error) => Err(error),
             None if is_closed => Ok(Err(Missed::Closed)),
-            None => Ok(ended.or(Err(Missed::NewOwner))),
+            None => Ok(outcome.or(Err(Missed::NewOwner))),
         }
     }
 
-    /// Returns those of `keys` whose lease some write has taken at this server.
+    /// Returns those of `keys` whose lease some write has taken at this server. Only pools with replicas have leases.
     async fn leases<'k>(&self, at: &mut Connection, keys: &[&'k [u8]]) -> io::Result<BTreeSet<&'k [u8]>> {
-        let ask = |key: &&[u8], wire: &mut BytesMut| {
+        if !self.has_copies {
+            return Ok(BTreeSet::new());
+        }
+        let ask = |key: &[u8], wire: &mut BytesMut| {
             write_ask_for_lease(wire, key);
             Some(ReplyFormat::MetaPeek)
         };
-        let replies = ask_each(at, keys.iter().filter(|_| self.has_copies), ask).await?;
-        let taken = keys
-            .iter()
-            .zip(replies)
-            .filter(|(_, reply)| reply.as_ref().is_some_and(Reply::is_hit));
-        Ok(taken.map(|(key, _)| *key).collect())
+        let replies = ask_each(at, keys.iter().copied(), ask).await?;
+        let mut leased = BTreeSet::new();
+        for (key, reply) in keys.iter().zip(replies) {
+            if reply.as_ref().is_some_and(Reply::is_hit) {
+                leased.insert(*key);
+            }
+        }
+        Ok(leased)
     }
 
     /// Ends each placeholder: stores the item, or gives the placeholder back if there is none or the server refuses it.
@@ -267,24 +297,9 @@ impl Batches<'_> {
         placeholders: &[u64],
         items: Vec<Option<CopiedItem>>,
         usages: Vec<Option<Usage>>,
-    ) -> io::Result<Ended<'k>> {
-        let (counters, now, mut items) = (&self.moving.counters, unix(), items.into_iter());
-        let is_ending = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
-        let mut usages = usages.into_iter();
-        let mut steps = Vec::with_capacity(keys.len());
-        for (key, placeholder) in keys.iter().zip(placeholders) {
-            let item = items.next().flatten();
-            let item = item.filter(|item| !(self.has_copies && is_ending(item)));
-            let usage = usages.next().flatten().filter(|_| item.is_some());
-            // A `cache-node` stores an item in the queue of its placeholder, which is cheaper to move.
-            if let Some(usage) = usage.filter(|usage| usage.turns.is_some()) {
-                steps.push((*key, Step::Read(usage)));
-            }
-            steps.push((*key, Step::End(*placeholder, item)));
-            if let Some(usage) = usage {
-                steps.extend((0..usage::READS).map(|_| (*key, Step::Read(usage))));
-            }
-        }
+    ) -> io::Result<Outcome<'k>> {
+        let now = unix();
+        let steps = self.plan_steps(keys, placeholders, items, usages);
         let mut sizes = Vec::with_capacity(steps.len());
         let request = |(key, step): &(&[u8], Step), wire: &mut BytesMut| {
             let format = step.write(wire, key, now);
@@ -292,59 +307,168 @@ impl Batches<'_> {
             format
         };
         let replies = ask_each(to, &steps, request).await?;
-        let (mut stored, mut bytes, mut refused, mut lacking) = (0, 0, Vec::new(), Vec::new());
-        let mut kept = Vec::new();
+
+        let counters = &self.moving.counters;
+        let mut stored = 0;
+        let mut stored_bytes = 0;
+        let mut lacking = Vec::new();
+        // The keys and placeholders of the items that the server has refused.
+        let mut refused = Vec::new();
+        // The same for the placeholders that the server has refused to take back.
+        let mut not_given_back = Vec::new();
         for (((key, step), reply), size) in steps.iter().zip(&replies).zip(sizes) {
-            if let (Step::End(placeholder, None), Some(Kind::Exists)) =
-                (step, reply.as_ref().map(Reply::kind))
-            {
-                kept.push((*key, *placeholder));
+            let Step::End(placeholder, item) = step else {
+                continue;
+            };
+            let kind = reply.as_ref().map(Reply::kind);
+            if item.is_none() && kind == Some(Kind::Exists) {
+                not_given_back.push((*key, *placeholder));
             }
-            match (step, reply.as_ref().map(Reply::kind)) {
-                (Step::Read(_), _) => {}
-                (Step::End(..), Some(Kind::Stored)) => (stored, bytes) = (stored + 1, bytes + size),
-                (Step::End(placeholder, _), Some(Kind::ServerError)) => refused.push((*key, *placeholder)),
+            match kind {
+                Some(Kind::Stored) => {
+                    stored += 1;
+                    stored_bytes += size;
+                }
+                Some(Kind::ServerError) => refused.push((*key, *placeholder)),
                 // The placeholder has expired or was evicted, or a client has deleted the key.
-                (Step::End(_, Some(_)), Some(Kind::NotFound)) => lacking.push(*key),
-                (Step::End(..), _) => drop(counters.refused.fetch_add(1, Relaxed)),
+                Some(Kind::NotFound) if item.is_some() => lacking.push(*key),
+                _ => {
+                    counters.refused.fetch_add(1, Relaxed);
+                }
             }
         }
         counters.stored.fetch_add(stored, Relaxed);
-        counters.copied_bytes.fetch_add(bytes, Relaxed);
+        counters.copied_bytes.fetch_add(stored_bytes, Relaxed);
         counters.failed.fetch_add(refused.len() as u64, Relaxed);
+
         return_tokens(to, steps.iter().map(|(key, _)| *key), &replies).await?;
-        let give_back =
-            |(key, placeholder): &(&[u8], u64), wire: &mut BytesMut| give_back(wire, key, *placeholder);
-        let given_back = ask_each(to, &refused, give_back).await?;
-        if (given_back.iter().flatten()).any(|reply| reply.kind() == Kind::ServerError) {
-            self.moving.expect_placeholders();
-        }
-        let given_back = refused.iter().zip(given_back.iter().flatten());
-        kept.extend(
-            given_back
-                .filter_map(|(placeholder, reply)| (reply.kind() == Kind::Exists).then_some(*placeholder)),
-        );
-        ask_each(to, &kept, |(key, placeholder), wire| {
-            expire_placeholder(wire, key, *placeholder)
-        })
-        .await?;
-        let refused = refused.into_iter().map(|(key, _)| key).collect();
-        Ok(Ended {
+        self.remove_placeholders(to, &refused, not_given_back).await?;
+        Ok(Outcome {
             stored,
-            refused,
+            refused: refused.into_iter().map(|(key, _)| key).collect(),
             lacking,
             has_expired: false,
         })
     }
+
+    /// Returns the requests that end the placeholders. `items` and `usages` are empty if the old server has failed.
+    fn plan_steps<'k>(
+        &self,
+        keys: &[&'k [u8]],
+        placeholders: &[u64],
+        items: Vec<Option<CopiedItem>>,
+        usages: Vec<Option<Usage>>,
+    ) -> Vec<(&'k [u8], Step)> {
+        let expires_soon = |item: &CopiedItem| item.ttl.is_some_and(|ttl| ttl <= LAST_SECONDS);
+        let mut items = items.into_iter();
+        let mut usages = usages.into_iter();
+        let mut steps = Vec::with_capacity(keys.len());
+        for (key, placeholder) in keys.iter().zip(placeholders) {
+            let mut item = items.next().flatten();
+            let mut usage = usages.next().flatten();
+            if self.has_copies && item.as_ref().is_some_and(expires_soon) {
+                item = None;
+            }
+            if item.is_none() {
+                usage = None;
+            }
+            // A `cache-node` stores an item in the queue of its placeholder, which is cheaper to move.
+            if let Some(usage) = usage
+                && usage.turns.is_some()
+            {
+                steps.push((*key, Step::Read(usage)));
+            }
+            steps.push((*key, Step::End(*placeholder, item)));
+            if let Some(usage) = usage {
+                for _ in 0..usage::READS {
+                    steps.push((*key, Step::Read(usage)));
+                }
+            }
+        }
+        steps
+    }
+
+    /// Gives back the placeholders of `refused` items. Then expires all placeholders that the server has not taken back.
+    async fn remove_placeholders<'k>(
+        &self,
+        to: &mut Connection,
+        refused: &[(&'k [u8], u64)],
+        mut not_given_back: Vec<(&'k [u8], u64)>,
+    ) -> io::Result<()> {
+        let request =
+            |(key, placeholder): &(&[u8], u64), wire: &mut BytesMut| give_back(wire, key, *placeholder);
+        let replies = ask_each(to, refused, request).await?;
+        if replies
+            .iter()
+            .flatten()
+            .any(|reply| reply.kind() == Kind::ServerError)
+        {
+            self.moving.expect_placeholders();
+        }
+        for (placeholder, reply) in refused.iter().zip(replies.iter().flatten()) {
+            if reply.kind() == Kind::Exists {
+                not_given_back.push(*placeholder);
+            }
+        }
+        ask_each(to, &not_given_back, |(key, placeholder), wire| {
+            expire_placeholder(wire, key, *placeholder)
+        })
+        .await?;
+        Ok(())
+    }
+}
+
+/// The room that an item needs in a server's window.
+fn window_bytes(item: &Listed) -> usize {
+    REQUEST_BYTES + usize::try_from(item.size_bytes).unwrap_or(0)
+}
+
+/// The keys that have got a placeholder at the new server.
+struct Claimed<'k> {
+    keys: Vec<&'k [u8]>,
+    /// The cas unique of each key's placeholder.
+    placeholders: Vec<u64>,
+}
+
+/// Stores a placeholder for each key that the server lacks. Adds the keys that it has to `occupied`.
+async fn store_placeholders<'k>(
+    to: &mut Connection,
+    keys: &[&'k [u8]],
+    occupied: &mut Vec<&'k [u8]>,
+) -> io::Result<Claimed<'k>> {
+    let request = |key: &[u8], wire: &mut BytesMut| {
+        write_placeholder(wire, key, Condition::Missing, CLAIM_TTL).map(|_| ReplyFormat::MetaSet)
+    };
+    let replies = ask_each(to, keys.iter().copied(), request).await?;
+    let mut claimed = Claimed {
+        keys: Vec::new(),
+        placeholders: Vec::new(),
+    };
+    for (key, reply) in keys.iter().zip(replies) {
+        let Some(reply) = reply else {
+            continue;
+        };
+        if reply.kind() == Kind::NotStored {
+            occupied.push(*key);
+        } else if reply.kind() == Kind::Stored
+            && let Some(placeholder) = reply.meta_flag(b'c')
+            && placeholder != 0
+        {
+            claimed.keys.push(*key);
+            claimed.placeholders.push(placeholder);
+        }
+    }
+    Ok(claimed)
 }
 
 /// What has become of the placeholders of one attempt.
-struct Ended<'k> {
+struct Outcome<'k> {
     stored: u64,
     /// The keys whose items the new server has answered with an error, usually for lack of memory.
     refused: Vec<&'k [u8]>,
-    /// The other keys that need another attempt, and whether this one has taken longer than claims last.
+    /// The other keys that need another attempt.
     lacking: Vec<&'k [u8]>,
+    /// Whether this attempt has taken longer than placeholders last.
     has_expired: bool,
 }
 
@@ -355,6 +479,7 @@ struct Took {
     at_target: Duration,
 }
 
+/// Awaits `exchange`, and raises `slowest` to the time that it took.
 async fn timed<T>(slowest: &mut Duration, exchange: impl Future<Output = T>) -> T {
     let began = clock::now();
     let replies = exchange.await;
@@ -378,8 +503,9 @@ impl Step {
             Self::End(placeholder, item) => (placeholder, item),
             Self::Read(usage) => return usage.write_read(wire, key),
         };
-        let value =
-            (item.as_ref()).and_then(|item| Some((item.flags, item.exptime(now)?, item.data.clone())));
+        let value = item
+            .as_ref()
+            .and_then(|item| Some((item.flags, item.exptime(now)?, item.data.clone())));
         match value.and_then(|value| write_store_under(wire, key, *placeholder, &value)) {
             Some(_) => Some(ReplyFormat::MetaSet),
             None => give_back(wire, key, *placeholder),
@@ -430,7 +556,8 @@ async fn keep_lacking(
     in_use: &InUse<'_>,
 ) -> io::Result<()> {
     let keys = Vec::from_iter(items.iter().copied().map(|item| &item.key[..]));
-    let (mut rest, mut lacking) = (&keys[..], BTreeSet::new());
+    let mut rest = &keys[..];
+    let mut lacking = BTreeSet::new();
     while let Some((room, keys)) = to.window.next(&mut rest).await {
         lacking.extend(without_item(&mut to.connection, keys, in_use).await?);
         room.end();
