@@ -216,7 +216,8 @@ fn servers_changed(before: &Snapshot, now: &Snapshot, events: &mut Events) -> bo
                 .collect();
             listed(&missing)
         };
-        let (joined, left) = (names(servers, old), names(old, servers));
+        let joined = names(servers, old);
+        let left = names(old, servers);
         if !joined.is_empty() {
             events.add(
                 Tone::Good,

@@ -123,9 +123,11 @@ impl Case<'_> {
             return (Reason::Compulsory, None);
         }
         // A store that a server has missed leaves a pending delete, which that server takes for a client's.
-        let unstored = self
-            .loss(|loss| loss.reason == Reason::Unavailable)
-            .filter(|_| self.had_item());
+        let unstored = if self.had_item() {
+            self.loss(|loss| loss.reason == Reason::Unavailable)
+        } else {
+            None
+        };
         let (evidence, loss) = match self.finding {
             Finding::Deleted if unstored.is_none() => (only(Reason::Invalidated), None),
             Finding::Expired => (only(Reason::Expired), None),
@@ -228,8 +230,7 @@ impl Case<'_> {
     fn lost_replica(&self) -> Option<Blame> {
         let servers = Some(&self.place.servers).filter(|servers| servers.len() > 1)?;
         let has_emptied = |loss: &&Loss| {
-            let is_ours =
-                matches!(&loss.keys, Keys::OfServers(lost, _) if servers.iter().any(|it| lost.contains(it)));
+            let is_ours = matches!(&loss.keys, Keys::OfServers(lost, _) if servers.iter().any(|server| lost.contains(server)));
             let is_later = self.note().is_none_or(|note| note.at <= loss.at);
             is_ours && is_later && loss.is_certain && loss.reason == Reason::NodeCold
         };
@@ -242,14 +243,16 @@ impl Case<'_> {
     /// The evidence without a finding of a node. A server's signs show what else can have happened to the key, and
     /// only a reason that is left alone counts.
     fn by_own_note<'l>(&'l self, loss: Option<&'l Loss>) -> (Evidence, Option<&'l Loss>) {
-        let (signs, now) = (&self.signs, self.miss.get.at);
+        let signs = &self.signs;
+        let now = self.miss.get.at;
         let note = self.note().filter(|note| note.state != State::DeletedUnseen);
         let since = Some(note.map_or(now.minus(SIGN_SECONDS), |note| note.at));
         // A node would have reported a delete, or an expiry that it has seen.
         let would_report = signs.has_sample && self.finding != Finding::Unknown;
         let [expired, deleted] =
             [signs.expired, signs.deleted_by_others].map(|sign| sign >= since && !would_report);
-        let (evicted, is_shared) = (signs.evicted >= since, signs.is_shared(now));
+        let evicted = signs.evicted >= since;
+        let is_shared = signs.is_shared(now);
         let Some(note) = note else {
             // A server that has kept its items, but not its notes, may have evicted the key or let it expire.
             let is_removal = |loss: &Loss| match loss.is_certain {
@@ -432,7 +435,8 @@ mod tests {
         }
 
         fn judge(self) -> (Reason, Option<Blame>) {
-            let (key, signs) = (b"user:1", self.signs);
+            let key = b"user:1";
+            let signs = self.signs;
             let get = Get {
                 hash: KeyHash::of(key),
                 at: at(100),
@@ -516,7 +520,8 @@ mod tests {
     #[test]
     fn an_event_is_blamed_only_for_its_own_keys_and_for_gets_that_would_have_hit() {
         let crash = |story: Story, address| story.after(server(address), Reason::NodeCold, true).judge();
-        let (lasting, sure) = (stored(Tick::NEVER), Some(Blame::Sure(mark())));
+        let lasting = stored(Tick::NEVER);
+        let sure = Some(Blame::Sure(mark()));
         assert_eq!(crash(lasting.clone(), "a:1"), (Reason::NodeCold, sure));
         assert_eq!(crash(lasting.clone(), "b:1"), (Reason::Unknown, None));
         assert_eq!(crash(stored(at(70)), "a:1"), (Reason::Expired, None));
@@ -536,7 +541,8 @@ mod tests {
     #[test]
     fn an_eviction_may_be_due_to_the_loss_of_the_other_replica() {
         let evicted = stored(Tick::NEVER).with(|story| {
-            (story.servers, story.finding) = (&["a:1", "b:1"], Finding::Vanished);
+            story.servers = &["a:1", "b:1"];
+            story.finding = Finding::Vanished;
             story.signs.evicted = Some(at(90));
         });
         let emptied = |address| evicted.clone().after(server(address), Reason::NodeCold, true);

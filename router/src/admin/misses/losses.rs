@@ -124,8 +124,10 @@ pub(super) struct Report<'r> {
     pub server: &'r Server,
     pub change: Change,
     pub uptime_seconds: u64,
-    /// The server's signs before, and the time of its last answer.
-    pub before: (Signs, Option<Tick>),
+    /// The server's signs before this answer.
+    pub signs_before: Signs,
+    /// When the server had last answered.
+    pub seen_before: Option<Tick>,
     /// Whether this router has had a reason to empty the server.
     pub is_distrusted: bool,
     /// Whether it is a member's server without items. A member sees its own server flushed before that joins.
@@ -176,7 +178,8 @@ impl Losses {
         if self.all.len() == LOSSES_MAX {
             self.all.remove(0);
         }
-        let (since, is_certain) = (Tick(0), true);
+        let since = Tick(0);
+        let is_certain = true;
         self.all.push(Loss {
             mark,
             at,
@@ -202,7 +205,9 @@ impl Losses {
     pub(super) fn inherit(&mut self, scene: &mut Scene<'_>, open: &OpenOutage) {
         let about = about_servers(&[&open.server]);
         scene.opened.push((open.mark, EventKind::Outage, about));
-        if let Some(server) = scene.address(&open.server).filter(|_| open.ended_unix.is_none()) {
+        if let Some(server) = scene.address(&open.server)
+            && open.ended_unix.is_none()
+        {
             let outage = Outage {
                 mark: open.mark,
                 began: scene.now,
@@ -250,7 +255,8 @@ impl Losses {
         before: &Rings,
         warm: &BTreeMap<String, bool>,
     ) {
-        let (now, rings) = (scene.now, scene.rings);
+        let now = scene.now;
+        let rings = scene.rings;
         let moved = rings.iter().filter_map(|(pool, after)| {
             let before = before.get(pool).filter(|before| !before.is_same(after))?;
             Some((
@@ -328,7 +334,8 @@ impl Losses {
                         Reason::Remapped,
                         scene.signs,
                     );
-                    (loss.is_certain, loss.could_be_warm) = (is_certain, is_certain && !is_any_down);
+                    loss.is_certain = is_certain;
+                    loss.could_be_warm = is_certain && !is_any_down;
                 }
                 (Cause::Routes, _) => {
                     let mark = scene.mark(now, tone, text, (EventKind::Configuration, About::default()));
@@ -379,7 +386,8 @@ impl Losses {
             return;
         };
         outage.ended = Some(scene.now);
-        let (mark, since) = (outage.mark, outage.began.minus(OUTAGE_SLACK_SECONDS));
+        let mark = outage.mark;
+        let since = outage.began.minus(OUTAGE_SLACK_SECONDS);
         let keys = Keys::OfServers(vec![server.clone()], Arc::clone(scene.rings));
         self.add(mark, scene.now, keys, Reason::Unavailable, scene.signs)
             .since = since;
@@ -429,7 +437,8 @@ impl Losses {
                 .iter()
                 .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
         );
-        let (text, about) = (mask::deleted(&shown), build!(About { keys: shown }));
+        let text = mask::deleted(&shown);
+        let about = build!(About { keys: shown });
         let line = EventLine::new("delete_by_prefix", DELETED_BY_PREFIX);
         line.with_effect("each of these keys misses once")
             .log(Tone::Plain);
@@ -447,7 +456,8 @@ impl Losses {
     pub(super) fn of_servers(&mut self, scene: &mut Scene<'_>, reports: &[Report<'_>], answered: usize) {
         let mut flushed = Vec::new();
         for report in reports {
-            let (name, address) = (&report.server.name, &report.server.address);
+            let name = &report.server.name;
+            let address = &report.server.address;
             if report.change != Change::Flushed {
                 self.restarted.insert(address.clone(), scene.now);
                 let stop = self.lasting_stop(address);
@@ -457,7 +467,7 @@ impl Losses {
             }
             let is_echo = self
                 .own_flush
-                .is_some_and(|at| Some(at.plus(1)) >= report.before.1);
+                .is_some_and(|at| Some(at.plus(1)) >= report.seen_before);
             // memcached overstates its uptime by 2 s.
             let ago = u32::try_from(report.uptime_seconds.saturating_sub(3)).unwrap_or(u32::MAX);
             let at = match report.change {
@@ -471,9 +481,9 @@ impl Losses {
                     continue;
                 }
             };
-            let at = at.max(report.before.1.unwrap_or_default());
+            let at = at.max(report.seen_before.unwrap_or_default());
             let is_certain = report.change != Change::RestartedWithItems;
-            let mut signs = report.before.0;
+            let mut signs = report.signs_before;
             let mark = if report.is_inherited {
                 if !report.has_kept_notes {
                     signs.had_items = Some(scene.now);
@@ -491,7 +501,8 @@ impl Losses {
             };
             let keys = self.keys_of(scene, &[report]);
             let loss = self.add(mark, at, keys, Reason::NodeCold, signs);
-            (loss.is_certain, loss.is_inherited) = (is_certain, report.is_inherited);
+            loss.is_certain = is_certain;
+            loss.is_inherited = report.is_inherited;
         }
         match flushed[..] {
             _ if flushed.iter().all(|report| report.is_new) => {}
@@ -605,7 +616,8 @@ mod tests {
             server,
             change: Change::RestartedWithItems,
             uptime_seconds: 0,
-            before: (Signs::default(), None),
+            signs_before: Signs::default(),
+            seen_before: None,
             is_distrusted: false,
             is_new: false,
             is_inherited: false,

@@ -185,7 +185,8 @@ impl<'e> Explainer<'e> {
 
     /// Marks the new events, and explains the misses. Returns the answers of the servers, if it has asked them.
     pub(super) async fn round(&mut self, taken: Taken, news: News<'_>) -> Option<HashMap<Address, Visit>> {
-        let (shared, config) = (self.shared, news.config);
+        let shared = self.shared;
+        let config = news.config;
         let by_address =
             HashMap::<_, _>::from_iter(config.servers().map(|(_, server)| (&server.address, server)));
         let servers = Vec::from_iter(by_address.into_values().cloned());
@@ -221,7 +222,8 @@ impl<'e> Explainer<'e> {
             has_news: has_events || news.wants_forecast || is_busy && is_active,
         });
         if !is_due && !taken.misses.is_empty() {
-            (self.deferred, self.counts) = (taken.misses, taken.counts);
+            self.deferred = taken.misses;
+            self.counts = taken.counts;
             (self.explained.lock()).add_round(clock::now(), ByPrefix::new(), Causes::new());
             return None;
         }
@@ -241,7 +243,7 @@ impl<'e> Explainer<'e> {
                 wants_forecast: news.wants_forecast,
                 has_peers,
                 is_busy,
-                goes_on: is_active,
+                keeps_connections: is_active,
             };
             let answered = visits.insert(self.servers.visit(&servers, &plan).await);
             self.mark_changes(&servers, answered);
@@ -267,11 +269,13 @@ impl<'e> Explainer<'e> {
             *waiting = 0;
         }
         if total > self.counts.failures {
-            (*waiting, *last) = (*waiting + total - self.counts.failures, now());
+            *waiting = *waiting + total - self.counts.failures;
+            *last = now();
         }
         let outages = Vec::from_iter(self.losses.recent_outages(now()));
         if !outages.is_empty() && *waiting > 0 {
-            let (failures, mut explained) = (std::mem::take(waiting), self.explained.lock());
+            let failures = std::mem::take(waiting);
+            let mut explained = self.explained.lock();
             for mark in outages {
                 *explained.failures.entry(mark).or_default() += failures;
             }
@@ -307,10 +311,8 @@ impl<'e> Explainer<'e> {
 
     /// Whether the router copies or deletes items beside its workers. It also notes the servers that it may empty.
     fn is_busy(&mut self) -> bool {
-        let (progress, pending) = (
-            self.shared.change.progress.borrow().clone(),
-            self.shared.pending(),
-        );
+        let progress = self.shared.change.progress.borrow().clone();
+        let pending = self.shared.pending();
         let mut before = std::mem::take(&mut self.distrust);
         for status in &pending {
             let (count, at) = before.remove(&status.server).unwrap_or_default();
@@ -338,7 +340,8 @@ impl<'e> Explainer<'e> {
     /// Lets `work` mark events, and opens their accounts.
     fn mark(&mut self, servers: &[Arc<Server>], work: impl FnOnce(&mut Losses, &mut Scene<'_>)) {
         let signs = servers.iter().map(|server| self.servers.signs(&server.address));
-        let (registry, after) = (&self.shared.registry, self.watched_at);
+        let registry = &self.shared.registry;
+        let after = self.watched_at;
         let silent_since = |name: &str| registry.silent_since(name, after).map(Tick::from_micros);
         let mut history = self.history.lock();
         let mut scene = Scene {
@@ -370,7 +373,8 @@ impl<'e> Explainer<'e> {
         let reports = servers.iter().filter_map(|server| {
             let visit = visits.get(&server.address)?;
             let distrusted = self.distrust.get(&server.name).and_then(|(_, at)| *at);
-            let (figures, now_unix) = (&visit.figures, clock::unix().as_secs());
+            let figures = &visit.figures;
+            let now_unix = clock::unix().as_secs();
             let is_inherited = self
                 .past
                 .has_restarted(&server.name, figures.uptime_seconds(), now_unix);
@@ -383,9 +387,10 @@ impl<'e> Explainer<'e> {
                     .change
                     .or(is_inherited.then(|| witness::restarted(figures)))?,
                 uptime_seconds: visit.figures.uptime_seconds(),
-                before: visit.before,
-                is_new: self.shared.settings.member.is_some() && visit.before.0.is_empty,
-                is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.before.1),
+                signs_before: visit.signs_before,
+                seen_before: visit.seen_before,
+                is_new: self.shared.settings.member.is_some() && visit.signs_before.is_empty,
+                is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.seen_before),
             })
         });
         let mut reports = Vec::from_iter(reports);
@@ -446,10 +451,13 @@ impl<'e> Explainer<'e> {
         places: &[Place],
         (config, visits): (&Config, Option<&HashMap<Address, Visit>>),
     ) {
-        let (mut weights, mut by_prefix, mut blamed) = (BTreeMap::new(), ByPrefix::new(), Vec::new());
+        let mut weights = BTreeMap::new();
+        let mut by_prefix = ByPrefix::new();
+        let mut blamed = Vec::new();
         let mut causes = Causes::new();
         for (miss, place) in taken.misses.iter().zip(places) {
-            let ((reason, cause, blame), weight) = (self.judge(miss, place, visits), miss.get.weight);
+            let (reason, cause, blame) = self.judge(miss, place, visits);
+            let weight = miss.get.weight;
             if let Some(cause) = cause {
                 *causes.entry(cause.name().to_owned()).or_default() += weight;
             }
@@ -513,16 +521,20 @@ impl<'e> Explainer<'e> {
             age.saturating_sub(now().0.saturating_sub(felt.0) / Tick::PER_SECOND)
                 .max(1)
         };
-        let normal = normal.filter(|_| !self.losses.lasts(mark));
+        let normal = if self.losses.lasts(mark) { None } else { normal };
         // The first result stays, because the two clocks round differently each time.
         let was_open = cost.normal_after_seconds.is_none();
-        let earlier = self.earlier_seconds.get(&mark).filter(|_| cost.hits_lost > 0);
-        let earlier = earlier.copied().unwrap_or(0);
+        let earlier = match self.earlier_seconds.get(&mark) {
+            Some(seconds) if cost.hits_lost > 0 => *seconds,
+            _ => 0,
+        };
         cost.normal_after_seconds =
             normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(earlier, lasted)));
         let kind = EventKind::named(cost.kind());
         let is_news = was_open && self.logged_costs.get(&mark) != Some(&cost.hits_lost);
-        if let Some(seconds) = cost.normal_after_seconds.filter(|_| is_news) {
+        if let Some(seconds) = cost.normal_after_seconds
+            && is_news
+        {
             let what = match kind {
                 EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,
                 _ => &marked.text,

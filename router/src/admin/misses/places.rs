@@ -44,7 +44,9 @@ pub(in crate::admin) fn finder(config: &Config) -> impl FnMut(&[u8]) -> Place {
     };
     move |key| {
         // A routing prefix begins with a slash.
-        if let Some((pool, ring)) = only.filter(|_| !key.starts_with(b"/")) {
+        if let Some((pool, ring)) = only
+            && !key.starts_with(b"/")
+        {
             return Place {
                 pool: pool.clone(),
                 key: key.to_vec(),
@@ -65,7 +67,8 @@ pub(in crate::admin) fn finder(config: &Config) -> impl FnMut(&[u8]) -> Place {
                 Some(ring) => owners(ring, key).cloned().collect(),
                 None => vec![server.address.clone()],
             };
-            let (pool, key) = (view.pool.name.clone(), key.clone());
+            let pool = view.pool.name.clone();
+            let key = key.clone();
             Some(Place { pool, key, servers })
         });
         found.unwrap_or_default()

@@ -156,7 +156,8 @@ impl Line {
     }
 
     pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
-        let (mut figures, mut of_process) = (Figures::default(), BTreeMap::new());
+        let mut figures = Figures::default();
+        let mut of_process = BTreeMap::new();
         let mut caveats = Caveats::default();
         self.connection.ask_for_lines(b"stats\r\n").await?;
         self.reply(
@@ -185,7 +186,8 @@ impl Line {
 
     /// What a node has found at the last miss of each key.
     pub(in crate::admin) async fn findings(&mut self, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
-        let (mut questions, mut findings) = (String::new(), Vec::new());
+        let mut questions = String::new();
+        let mut findings = Vec::new();
         for some in hashes.chunks(HASHES_PER_LINE) {
             questions += "stats findings";
             some.iter()
@@ -212,7 +214,9 @@ impl Line {
         let first = bookmark.rest.map_or(0, |(place, _)| place);
         let question = format!("stats sample {:x} {level:x} {first:x}\r\n", bookmark.since.0);
         self.connection.ask_for_lines(question.as_bytes()).await?;
-        let (mut theirs, mut next, mut count) = (Tick(0), None, 0);
+        let mut theirs = Tick(0);
+        let mut next = None;
+        let mut count = 0;
         self.reply(
             |name, value| match (name, hexadecimal(name), hexadecimal(value)) {
                 ("now", _, Some(tick)) => theirs = Tick(u32::try_from(tick).unwrap_or(u32::MAX)),

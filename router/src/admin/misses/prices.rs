@@ -72,7 +72,8 @@ impl Account {
 
     fn end_round(&mut self, round: &Round, lost: f64, now: Tick) {
         let period = &mut self.period;
-        (period.gets, period.misses) = (period.gets + round.gets, period.misses + round.misses);
+        period.gets += round.gets;
+        period.misses += round.misses;
         period.lost += lost;
         if lost > 0.0 {
             period.last_lost = now;
@@ -83,7 +84,10 @@ impl Account {
             return;
         }
         match is_felt {
-            true => (self.felt_until, self.quiet_periods) = (Some(period.last_lost), 0),
+            true => {
+                self.felt_until = Some(period.last_lost);
+                self.quiet_periods = 0;
+            }
             false => self.quiet_periods = self.quiet_periods.saturating_add(1),
         }
         *period = Period {
@@ -103,14 +107,17 @@ pub(super) struct Prices {
 impl Prices {
     /// Begins to count for an event, or for a repeat of it.
     pub(super) fn open(&mut self, mark: MarkId, now: Tick) {
-        let (mut gets, mut misses) = (0.0, 0.0);
+        let mut gets = 0.0;
+        let mut misses = 0.0;
         for round in &self.usual {
             if gets < USUAL_GETS {
-                (gets, misses) = (gets + round.0, misses + round.1);
+                gets += round.0;
+                misses += round.1;
             }
         }
         let account = self.accounts.entry(mark).or_default();
-        (account.usual_share, account.quiet_periods) = (misses / f64::max(gets, 1.0), 0);
+        account.usual_share = misses / f64::max(gets, 1.0);
+        account.quiet_periods = 0;
         account.period.began = now;
         if self.accounts.len() > ACCOUNTS_MAX {
             self.accounts.pop_first();
@@ -145,8 +152,8 @@ impl Prices {
             self.usual.push_front((round.gets, others));
         }
         let bills = self.accounts.iter_mut().map(|(mark, account)| {
-            let (before, (sure, doubtful)) =
-                (account.hits_lost(), blamed.get(mark).copied().unwrap_or_default());
+            let before = account.hits_lost();
+            let (sure, doubtful) = blamed.get(mark).copied().unwrap_or_default();
             account.sure += sure;
             account.doubtful += doubtful;
             if doubtful > 0.0 {
@@ -179,10 +186,8 @@ mod tests {
     /// Plays rounds of 10,000 gets with 1,000 misses, then an event, and then `rounds` with their misses and those that
     /// are blamed. Returns the hits lost, and after how many rounds the hit rate was normal.
     fn price(blame: fn(MarkId) -> Blame, rounds: &[(f64, f64)]) -> (u64, Option<u32>) {
-        let (mut prices, mark) = (
-            Prices::default(),
-            History::default().mark_with_cost(0, Tone::Warn, "", ""),
-        );
+        let mut prices = Prices::default();
+        let mark = History::default().mark_with_cost(0, Tone::Warn, "", "");
         let round = |(misses, blamed)| Round {
             gets: 10_000.0,
             misses,

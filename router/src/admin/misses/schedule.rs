@@ -38,9 +38,14 @@ impl Schedule {
     /// Whether this round visits the servers.
     pub(super) fn visits(&mut self, outlook: Outlook) -> bool {
         let is_enough = |seconds: &u64| outlook.routers * REQUESTS_PER_VISIT <= seconds * REQUESTS_PER_SECOND;
-        let pause = (PAUSES_SECONDS.into_iter().find(is_enough))
-            .filter(|_| outlook.is_active)
-            .unwrap_or(PAUSE_MAX_SECONDS);
+        let pause = if outlook.is_active {
+            PAUSES_SECONDS
+                .into_iter()
+                .find(is_enough)
+                .unwrap_or(PAUSE_MAX_SECONDS)
+        } else {
+            PAUSE_MAX_SECONDS
+        };
         let has_jumped = outlook.misses >= 2 * self.peak_misses + JUMP_MIN;
         self.peak_misses = (self.peak_misses - self.peak_misses.div_ceil(PEAK_FALL_PART)).max(outlook.misses);
         let goes_on = (self.paused_seconds.map(|paused| paused + outlook.seconds))

@@ -1,4 +1,11 @@
-//! One visit to each server in a round: its statistics, a node's findings for this round's misses, and its new notes.
+//! Polls the servers for what explains their misses.
+//!
+//! The router visits each server once in a round. A visit has up to four steps:
+//!
+//! 1. It reads the server's `stats`, which show restarts, flushes, evictions and the writes of other clients.
+//! 2. It asks a `cache-node` for its findings: what the node saw when the keys of this round missed.
+//! 3. It copies the node's new notes, which say what last happened to each sampled key, into the router's sample.
+//! 4. It reads the node's forecast, at the first visit and when the round asks for it.
 
 use std::collections::HashMap;
 use std::io;
@@ -47,7 +54,7 @@ pub(super) struct Plan<'p> {
     /// See [`Sighting::is_busy`].
     pub is_busy: bool,
     /// Whether the next round follows so soon that connections stay open.
-    pub goes_on: bool,
+    pub keeps_connections: bool,
 }
 
 /// The result of a visit to a server that has answered.
@@ -55,20 +62,25 @@ pub(in crate::admin) struct Visit {
     pub figures: Figures,
     pub forecast: Option<forecast::Answer>,
     pub(super) change: Option<Change>,
-    /// The server's signs before this visit, and the time of the last one.
-    pub(super) before: (Signs, Option<Tick>),
+    /// The server's signs before this visit.
+    pub(super) signs_before: Signs,
+    /// When the server had last answered. `None` at the first visit.
+    pub(super) seen_before: Option<Tick>,
     pub(super) findings: HashMap<KeyHash, Finding>,
-    notes: usize,
+    notes_read: usize,
 }
 
+/// What the router keeps about one server from round to round.
 #[derive(Default)]
 struct Known {
+    /// The connection of the last visit, if it was kept open.
     line: Option<Line>,
     witness: Witness,
     bookmark: Bookmark,
-    /// The server's stores and deletes when its notes were last read to their end.
-    read_at: Option<(u64, u64)>,
-    silent_until: Tick,
+    /// The server's stores and deletes when its notes were last read to their end. It has no new notes until they change.
+    writes_when_read: Option<(u64, u64)>,
+    /// A server that does not support `stats` is not visited before this time.
+    skip_until: Tick,
     /// Whether the last visit has failed or timed out.
     is_late: bool,
 }
@@ -96,7 +108,7 @@ impl Servers {
             .unwrap_or_default()
     }
 
-    /// Whether the last visit to a server has brought less than the next one may.
+    /// Whether the last visit to a server has failed or timed out, so that the next one may bring more.
     pub(super) fn is_late(&self, server: &Address) -> bool {
         self.known.get(server).is_some_and(|known| known.is_late)
     }
@@ -107,11 +119,8 @@ impl Servers {
         servers: &[Arc<Server>],
         plan: &Plan<'_>,
     ) -> HashMap<Address, Visit> {
-        let seconds = i64::from(now().0.saturating_sub(self.paid_at.0)) / i64::from(Tick::PER_SECOND);
-        self.notes_owed = (self.notes_owed - seconds.max(1) * NOTES_PER_SECOND).max(0);
-        self.paid_at = now();
-        let room = usize::try_from(self.notes_owed).map_or(0, |owed| PLACES.saturating_sub(owed));
-        let (mut before, notes_max) = (std::mem::take(&mut self.known), room / servers.len().max(1));
+        let notes_max = self.renew_notes_budget() / servers.len().max(1);
+        let mut before = std::mem::take(&mut self.known);
         let visits = Vec::from_iter(servers.iter().map(|server| {
             let mut known = before.remove(&server.address).unwrap_or_default();
             async move {
@@ -122,31 +131,41 @@ impl Servers {
         let mut visits = futures_util::stream::iter(visits).buffer_unordered(AT_ONCE);
         let mut answered = HashMap::new();
         while let Some((address, known, visit)) = visits.next().await {
-            self.notes_owed += visit.as_ref().map_or(0, |visit| visit.notes.cast_signed() as i64);
-            answered.extend(visit.map(|visit| (address.clone(), visit)));
+            if let Some(visit) = visit {
+                self.notes_owed += visit.notes_read.cast_signed() as i64;
+                answered.insert(address.clone(), visit);
+            }
             self.known.insert(address, known);
         }
         answered
     }
+
+    /// Credits the time since the last round. Returns how many notes this round may read from all servers together.
+    fn renew_notes_budget(&mut self) -> usize {
+        let elapsed_ticks = now().0.saturating_sub(self.paid_at.0);
+        let elapsed_seconds = i64::from(elapsed_ticks) / i64::from(Tick::PER_SECOND);
+        self.notes_owed = (self.notes_owed - elapsed_seconds.max(1) * NOTES_PER_SECOND).max(0);
+        self.paid_at = now();
+        usize::try_from(self.notes_owed).map_or(0, |owed| PLACES.saturating_sub(owed))
+    }
 }
 
-/// The stores and deletes of this router at a server. `unsure` counts for each of them.
-fn own(counted: &[ConnectionCounters], unsure: fn(&ConnectionCounters) -> u64) -> Own {
-    let sum = |kinds: &[Kind]| {
-        let of = |one: &ConnectionCounters| {
-            kinds
-                .iter()
-                .map(|kind| one.counters.replies.get(*kind))
-                .sum::<u64>()
-        };
-        counted
-            .iter()
-            .map(|one| of(one) + one.counters.errors.total() + unsure(one))
-            .sum()
+/// Counts the stores and deletes of this router at a server. A request with an unknown outcome may have been either, so
+/// it counts as both. These are the failed requests, and as many more as `unsure` returns for a connection.
+fn own(connections: &[ConnectionCounters], unsure: fn(&ConnectionCounters) -> u64) -> Own {
+    let count = |kinds: &[Kind]| {
+        let mut total = 0;
+        for connection in connections {
+            for kind in kinds {
+                total += connection.counters.replies.get(*kind);
+            }
+            total += connection.counters.errors.total() + unsure(connection);
+        }
+        total
     };
     Own {
-        stores: sum(&[Kind::Stored, Kind::NotStored, Kind::Exists, Kind::NotFound]),
-        deletes: sum(&[Kind::Deleted]),
+        stores: count(&[Kind::Stored, Kind::NotStored, Kind::Exists, Kind::NotFound]),
+        deletes: count(&[Kind::Deleted]),
     }
 }
 
@@ -162,59 +181,76 @@ impl Known {
     fn signs(&self) -> Signs {
         let mut signs = self.witness.signs;
         if self.bookmark.has_read_all() {
-            (signs.stored_by_others, signs.had_items) = (None, None);
+            signs.stored_by_others = None;
+            signs.had_items = None;
         }
         signs
     }
 
+    /// Returns `None` if the server is skipped, or does not answer `stats`.
     async fn visit(&mut self, server: &Server, plan: &Plan<'_>, notes_max: usize) -> Option<Visit> {
-        self.is_late = self.silent_until <= now();
-        if !self.is_late {
+        if now() < self.skip_until {
+            self.is_late = false;
             return None;
         }
+        // The visit counts as failed until its last step has succeeded.
+        self.is_late = true;
         let time_limit = match plan.shared.registry.state(&server.name) {
             ServerState::SoftTko | ServerState::HardTko => DOWN_TIMEOUT,
             _ => TIMEOUT,
         };
-        let counted = plan.shared.registry.connections_to(&server.name);
-        let least = own(&counted, |_| 0);
-        let (mut line, figures) = match timeout(time_limit, self.figures(server, plan.shared))
+        // The server's figures include at least the writes that it has answered by now, and at most those that were sent
+        // when the figures arrive.
+        let connections = plan.shared.registry.connections_to(&server.name);
+        let own_least = own(&connections, |_connection| 0);
+        let answer = timeout(time_limit, self.figures(server, plan.shared))
             .await
-            .ok()?
-        {
+            .ok()?;
+        let (mut line, figures) = match answer {
             Ok((line, figures)) if figures.limit_bytes > 0 => (line, figures),
             Err(error) if error.kind() != io::ErrorKind::Unsupported => return None,
-            // The server reports no memory limit, so it is probably another router.
+            // The server refuses `stats` or reports no memory limit, so it is probably another router.
             _ => {
-                (self.silent_until, self.is_late) = (now().plus(ASK_AGAIN_SECONDS), false);
+                self.skip_until = now().plus(ASK_AGAIN_SECONDS);
+                self.is_late = false;
                 return None;
             }
         };
-        let before = (self.signs(), self.witness.seen_at());
+        let signs_before = self.signs();
+        let seen_before = self.witness.seen_at();
+        let at = now();
+        let own_most = own(&connections, |connection| connection.counters.inflight());
         let change = self.witness.observe(Sighting {
             figures: figures.clone(),
-            at: now(),
-            own: [least, own(&counted, |one| one.counters.inflight())],
+            at,
+            own: [own_least, own_most],
             is_busy: plan.is_busy,
         });
         if matches!(change, Some(Change::RestartedEmpty | Change::RestartedWithItems)) {
-            (self.bookmark, self.read_at) = Default::default();
+            self.bookmark = Bookmark::default();
+            self.writes_when_read = None;
         }
+
         let mut visit = Visit {
             figures,
             forecast: None,
             change,
-            before,
+            signs_before,
+            seen_before,
             findings: HashMap::new(),
-            notes: 0,
+            notes_read: 0,
         };
         let asked = timeout(
             TIMEOUT,
-            self.ask_more(&mut line, &mut visit, (server, plan), notes_max),
+            self.ask_more(&mut line, &mut visit, server, plan, notes_max),
         )
         .await;
         self.is_late = !matches!(asked, Ok(Ok(())));
-        self.line = (plan.goes_on && !self.is_late).then_some(line);
+        self.line = if plan.keeps_connections && !self.is_late {
+            Some(line)
+        } else {
+            None
+        };
         Some(visit)
     }
 
@@ -230,40 +266,56 @@ impl Known {
         Ok((line, figures))
     }
 
+    /// Adds the findings and the forecast to `visit`, and copies the new notes.
     async fn ask_more(
         &mut self,
         line: &mut Line,
         visit: &mut Visit,
-        (server, plan): (&Server, &Plan<'_>),
+        server: &Server,
+        plan: &Plan<'_>,
         notes_max: usize,
     ) -> io::Result<()> {
         if let Some(level) = visit.figures.sample_level {
             // The node can only explain the keys that it has sampled too.
             plan.sample.shrink_to(level);
             if let Some(hashes) = plan.missed.get(&server.address) {
-                visit
-                    .findings
-                    .extend(hashes.iter().copied().zip(line.findings(hashes).await?));
+                let findings = line.findings(hashes).await?;
+                visit.findings.extend(hashes.iter().copied().zip(findings));
             }
             // After a crash, only a copy of the notes tells the keys that other routers had stored from new ones.
-            let is_wanted =
+            let has_other_writers =
                 plan.has_peers || self.witness.signs.is_shared(now()) || self.signs().has_unseen(now());
-            let writes = Some((visit.figures.stores, visit.figures.deletes));
-            while is_wanted && self.read_at != writes && visit.notes < notes_max {
-                let each = |hash, note| merge(plan.sample, hash, note);
-                visit.notes += line
-                    .notes(&mut self.bookmark, (plan.sample.level(), now()), each)
-                    .await?;
-                self.read_at = writes.filter(|_| !self.bookmark.has_rest());
+            if has_other_writers {
+                self.copy_notes(line, visit, plan.sample, notes_max).await?;
             }
         }
-        if plan.wants_forecast || visit.before.1.is_none() {
+        let is_first_visit = visit.seen_before.is_none();
+        if plan.wants_forecast || is_first_visit {
+            // This answer stays if the server has no forecast, or if the request fails.
             visit.forecast = Some(forecast::Answer::Unknown);
             if visit.figures.process.contents_id.is_some() {
-                visit.forecast = Some(forecast::Answer::read(
-                    &line.connection.stats_of(b"forecast").await?,
-                ));
+                let stats = line.connection.stats_of(b"forecast").await?;
+                visit.forecast = Some(forecast::Answer::read(&stats));
             }
+        }
+        Ok(())
+    }
+
+    /// Merges the node's new notes into `sample`, part by part, until none is left or `notes_max` are read.
+    async fn copy_notes(
+        &mut self,
+        line: &mut Line,
+        visit: &mut Visit,
+        sample: &Sample,
+        notes_max: usize,
+    ) -> io::Result<()> {
+        let writes = Some((visit.figures.stores, visit.figures.deletes));
+        while self.writes_when_read != writes && visit.notes_read < notes_max {
+            let merge_note = |hash, note| merge(sample, hash, note);
+            visit.notes_read += line
+                .notes(&mut self.bookmark, (sample.level(), now()), merge_note)
+                .await?;
+            self.writes_when_read = if self.bookmark.has_rest() { None } else { writes };
         }
         Ok(())
     }

@@ -107,13 +107,14 @@ impl Witness {
     }
 
     pub(super) fn observe(&mut self, new: Sighting) -> Option<Change> {
-        let (now, signs) = (Some(new.at), &mut self.signs);
+        let now = Some(new.at);
+        let signs = &mut self.signs;
         signs.has_sample = new.figures.sample_level.is_some();
         signs.is_empty = new.figures.items <= OWN_ITEMS;
         let Some(last) = self.last.replace(new.clone()) else {
-            signs.evicted = now.filter(|_| new.figures.evictions > 0);
+            signs.evicted = if new.figures.evictions > 0 { now } else { None };
             let has_unseen = new.figures.items > new.own[1].stores + OWN_ITEMS_PER_SECOND;
-            signs.had_items = now.filter(|_| has_unseen && !new.is_busy);
+            signs.had_items = if has_unseen && !new.is_busy { now } else { None };
             return None;
         };
         let has_restarted = new.figures.process.has_restarted_since(&last.figures.process);
@@ -121,7 +122,10 @@ impl Witness {
         // A restart or `stats reset` lets a counter begin again.
         let gained = |of: fn(&Figures) -> u64| {
             let gained = of(&new.figures).checked_sub(of(&last.figures));
-            gained.filter(|_| restart.is_none()).unwrap_or(of(&new.figures))
+            match gained {
+                Some(gained) if restart.is_none() => gained,
+                _ => of(&new.figures),
+            }
         };
         let seconds = u64::from(new.at.0.saturating_sub(last.at.0).div_ceil(Tick::PER_SECOND));
         let are_foreign = |all: u64, own: fn(&Own) -> u64| {
@@ -162,7 +166,8 @@ mod tests {
         sighting.figures.flushes = 7;
         let mut witness = Witness::default();
         assert_eq!(witness.observe(sighting.clone()), None);
-        (sighting.at, sighting.figures.stores) = (Tick::START.plus(1), 1000);
+        sighting.at = Tick::START.plus(1);
+        sighting.figures.stores = 1000;
         sighting.own = [Own {
             stores: 1000,
             deletes: 0,
@@ -181,15 +186,20 @@ mod tests {
             change(|figures| figures.process.uptime_seconds = Some(99)),
             Some(Change::RestartedEmpty)
         );
-        let warm = change(|figures| (figures.process.pid, figures.items) = (Some(2), 5000));
+        let warm = change(|figures| {
+            figures.process.pid = Some(2);
+            figures.items = 5000;
+        });
         assert_eq!(warm, Some(Change::RestartedWithItems));
     }
 
     #[test]
     fn only_stores_beyond_those_of_this_router_show_another_writer() {
         let is_shared = |stores, is_busy| {
-            let (_, signs) =
-                after(|sighting| (sighting.figures.stores, sighting.is_busy) = (stores, is_busy));
+            let (_, signs) = after(|sighting| {
+                sighting.figures.stores = stores;
+                sighting.is_busy = is_busy;
+            });
             signs.is_shared(Tick::START)
         };
         assert_eq!(
