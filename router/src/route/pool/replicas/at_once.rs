@@ -105,7 +105,8 @@ impl MarkerStores {
         // Only a change of servers and a refill copy markers.
         let owners = Some(&*writes.owners).filter(|owners| !owners.is_changing())?;
         let holders = owners.in_order(&request.key, &request.hashed).holders;
-        let (stores, leader) = (self.stores_for(&holders, request, cx)?, holders[0]);
+        let stores = self.stores_for(&holders, request, cx)?;
+        let leader = holders[0];
         let mut missed = Missed::new(owners);
         let ended = cx.connections_ended();
         let asked = Vec::from_iter(
@@ -119,7 +120,8 @@ impl MarkerStores {
         let held = Held::at(&leader.handle, request, cx);
         let replies = join_all(asked).await;
 
-        let (mut written, mut refusing) = (Written::new(), Vec::new());
+        let mut written = Written::new();
+        let mut refusing = Vec::new();
         for (&member, reply) in holders.iter().zip(&replies) {
             match (reply.kind(), reply.meta_flag(b'c')) {
                 (Kind::Stored, cas) => written.push((member, cas.unwrap_or(0))),

@@ -53,7 +53,8 @@ impl<'m> KeyLease<'m> {
     pub(super) async fn renewed_during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         std::future::poll_fn(|context| {
-            let (now, renewed) = (self.cx.now(), self.renewed.get());
+            let now = self.cx.now();
+            let renewed = self.renewed.get();
             if now >= renewed.after(CHECK_EVERY) {
                 self.renewed.set(now);
                 // A lease is even shorter if memcached's clock skips a second, which the release then shows.
@@ -65,7 +66,8 @@ impl<'m> KeyLease<'m> {
     }
 
     fn renew(&self, is_late: bool) {
-        let (taken, unread) = (self.taken.borrow(), self.unread.borrow());
+        let taken = self.taken.borrow();
+        let unread = self.unread.borrow();
         let early = unread
             .iter()
             .filter(|(_, reply)| reply.has_got(Kind::Stored) && !host::without("UnreadTurnsAreRenewed"));
@@ -85,11 +87,13 @@ impl<'m> KeyLease<'m> {
 
     /// Asks for the lease at those of `members` that have not given it yet.
     pub(super) fn ask(&self, members: &[&'m Member], missed: &Missed<'m>) -> Asked<'m> {
+        if host::without(host::Rule::WritesTakeTurns) {
+            return Vec::new();
+        }
         let taken = self.taken.borrow();
         let is_open =
             |member: &&&Member| !missed.has(member) && taken.iter().all(|(other, _)| !other.is(member));
         let open = members.iter().filter(is_open);
-        let open = open.filter(|_| !host::without(host::Rule::WritesTakeTurns));
         open.map(|member| (*member, member.ask(&self.take, self.cx)))
             .collect()
     }
@@ -106,7 +110,11 @@ impl<'m> KeyLease<'m> {
                 _ if member.has_failed.get() => missed.add(member, reply),
                 Kind::NotStored => busy.push(member),
                 kind => {
-                    let cas = reply.meta_flag(b'c').filter(|_| kind == Kind::Stored);
+                    let cas = if kind == Kind::Stored {
+                        reply.meta_flag(b'c')
+                    } else {
+                        None
+                    };
                     self.taken.borrow_mut().push((member, cas));
                 }
             }

@@ -99,8 +99,10 @@ impl<'m> Line<'m> {
         members: &[&'m Member],
         missed: &Missed<'m>,
     ) -> impl Future<Output = ()> + use<'_, 'm> {
-        let keeper = keeper(members, missed).filter(|_| self.demand() == Demand::Repeated);
-        let asked = keeper.map(|keeper| self.add(keeper, 0));
+        let asked = match keeper(members, missed) {
+            Some(keeper) if self.demand() == Demand::Repeated => Some(self.add(keeper, 0)),
+            _ => None,
+        };
         async move {
             if let Some(asked) = asked
                 && Count::of(&asked.await).is_some_and(Count::has_waiting)
@@ -112,23 +114,33 @@ impl<'m> Line<'m> {
 
     /// Joins the line of a contested key, and waits until the routers ahead have left, or until `deadline`.
     pub(super) async fn wait(&self, members: &[&'m Member], deadline: Micros, missed: &mut Missed<'m>) {
-        let keeper = keeper(members, missed).filter(|_| self.demand() == Demand::Contested);
-        let Some(keeper) = keeper.filter(|_| !self.has_waited.replace(true)) else {
+        let Some(keeper) = keeper(members, missed) else {
             return;
         };
+        if self.demand() != Demand::Contested {
+            return;
+        }
+        let has_waited = self.has_waited.replace(true);
+        if has_waited {
+            return;
+        }
         let cx = self.cx;
-        let (mut asked, mut reply) = (cx.now(), self.add(keeper, 1).await);
+        let mut asked = cx.now();
+        let mut reply = self.add(keeper, 1).await;
         let Some(first) = Count::of(&reply) else {
             return self.note_failure(keeper, reply, missed);
         };
         self.joined.set(Some(keeper));
         let due = (first.left + first.waiting).saturating_sub(1);
-        let (mut moved, mut tries) = ((first.left, cx.now()), 0);
+        let mut moved = (first.left, cx.now());
+        let mut tries = 0;
         // The line may have expired, or another router may have deleted it.
         while let Some(count) = Count::of(&reply).filter(|count| count.left >= first.left) {
-            let (ahead, now) = (due.saturating_sub(count.left), cx.now());
+            let ahead = due.saturating_sub(count.left);
+            let now = cx.now();
             if count.left != moved.0 {
-                (moved, tries) = ((count.left, now), 0);
+                moved = (count.left, now);
+                tries = 0;
             }
             if !count.has_waiting() || ahead >= count.waiting || now >= moved.1.after(STILL_MAX) {
                 drop(keeper.ask(&Rc::new(self.request.delete_line()), cx));

@@ -150,7 +150,10 @@ impl<'m> Missed<'m> {
 
     async fn hold_and_delete(&mut self, request: &OwnedRequest, cx: &TaskContext) {
         let deadline = self.deadline(cx.now());
-        let (Some(holds), None) = (&mut self.holds, self.withdrawal) else {
+        if self.withdrawal.is_some() {
+            return;
+        }
+        let Some(holds) = &mut self.holds else {
             return;
         };
         self.withdrawal = holds.extend(&self.members, request, deadline, cx).await.err();
@@ -173,10 +176,10 @@ impl<'m> Missed<'m> {
 
     /// The same for a reply that says "not found", or that a client may get as that.
     pub(super) fn answer_missing(&self, reply: Reply, ledger: &Ledger) -> Reply {
-        self.unrecorded
-            .clone()
-            .filter(|_| ledger.survive())
-            .unwrap_or(reply)
+        match &self.unrecorded {
+            Some(failure) if ledger.survive() => failure.clone(),
+            _ => reply,
+        }
     }
 
     /// A delete fails unless its pending deletes are saved, also in a router that cannot save any.

@@ -286,10 +286,9 @@ impl Route for CopiesRoute {
 
     fn possible_children(&self, request: &RequestRef<'_>) -> Option<Vec<&Handle>> {
         let mut team = self.owners.of(request.key, request.hashed);
-        if let Some(near) = self
-            .owners
-            .near(request)
-            .filter(|_| matches!(request.op, Op::Get | Op::Gets) && Start::of(request) != Start::Leader)
+        if let Some(near) = self.owners.near(request)
+            && matches!(request.op, Op::Get | Op::Gets)
+            && Start::of(request) != Start::Leader
         {
             team.holders.sort_by_key(|member| member.place != near.place);
         }

@@ -185,8 +185,10 @@ impl Owners {
     /// The list whose servers have the items. New owners have them when `pull` is over.
     #[inline]
     fn warm(&self) -> &Side {
-        let old = self.other.as_ref().filter(|_| self.phase == Phase::Pull);
-        old.unwrap_or(&self.leading)
+        match &self.other {
+            Some(old) if self.phase == Phase::Pull => old,
+            _ => &self.leading,
+        }
     }
 
     #[inline]

@@ -46,7 +46,8 @@ impl Pace {
         reply: &Reply,
         cx: &TaskContext,
     ) {
-        let (now, writes) = (cx.now(), self.writes.replace(self.writes.get() + 1));
+        let now = cx.now();
+        let writes = self.writes.replace(self.writes.get() + 1);
         let took = now.0.saturating_sub(began.0);
         let is_sampled = writes < FIRST_WRITES || writes.is_multiple_of(SAMPLED);
         let may_report = took > EXCESS_MICROS && now >= self.next_report.get();

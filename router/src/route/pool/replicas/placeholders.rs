@@ -77,7 +77,8 @@ impl<'m> Asked<'m> {
         missed: &mut Missed<'m>,
         cx: &TaskContext,
     ) -> Vec<Placed<'m>> {
-        let (mut placed, mut changed) = (Vec::with_capacity(self.replies.len()), Vec::new());
+        let mut placed = Vec::with_capacity(self.replies.len());
+        let mut changed = Vec::new();
         for (member, held, reply) in self.replies {
             let (placeholder, had_item) = match Placeholder::of(reply.await, self.ended) {
                 Ok(placeholder) => (Some(placeholder), held.is_item()),
@@ -165,13 +166,12 @@ pub(super) async fn remove_foreign<'m>(
     if is_leader && !member.may_read(&request.key) {
         return;
     }
-    let Some(read) = request
-        .read_with_cas()
-        .map(Rc::new)
-        .filter(|_| member.may_read(&request.key))
-    else {
-        delete(member, request, missed, cx).await;
-        return;
+    let read = match request.read_with_cas() {
+        Some(read) if member.may_read(&request.key) => Rc::new(read),
+        _ => {
+            delete(member, request, missed, cx).await;
+            return;
+        }
     };
     for _ in 0..REMOVALS_MAX {
         let here = member.ask(&read, cx).await;

@@ -254,7 +254,8 @@ impl Reads {
         {
             return Step::Task;
         }
-        let (mut pool, now) = (self.pool, cx.worker.now.get());
+        let mut pool = self.pool;
+        let now = cx.worker.now.get();
         let (first, timeout_ms) = match Start::of(cx.request) {
             // The new first owner gets a replica after its miss. Hits come back to this handle, which counts them.
             _ if self.on_demand().is_some() => {
@@ -307,7 +308,8 @@ impl Reads {
                 error: UpstreamError::Overtaken,
                 ..
             } => {
-                (search.was_late, search.was_overtaken) = (true, true);
+                search.was_late = true;
+                search.was_overtaken = true;
                 self.overtaken_at.set(cx.worker.now.get());
             }
             ReplyRef::Failed {
@@ -335,7 +337,10 @@ impl Reads {
                     (cx.worker).count_get(cx.request, &last.server, |keys| &keys.later_hits);
                 }
                 let first = owners.members.get(usize::from(search.first));
-                if let Some(first) = first.filter(|_| search.has_first_missed && can_be_copied(reply)) {
+                if let Some(first) = first
+                    && search.has_first_missed
+                    && can_be_copied(reply)
+                {
                     if let ReplyRef::Encoded { bytes, .. } = reply
                         && repairs.has_room_at(first, bytes.len())
                     {
@@ -347,7 +352,9 @@ impl Reads {
                         self.keep_alives.note_later_hit(last, cx);
                     }
                 }
-                if let Some(Moving { counters, .. }) = self.on_demand().filter(|_| reply.is_hit()) {
+                if let Some(Moving { counters, .. }) = self.on_demand()
+                    && reply.is_hit()
+                {
                     let by = if search.has_first_missed {
                         &counters.old
                     } else {
@@ -360,10 +367,11 @@ impl Reads {
                     .then(|| cx.worker.with_lost_token(reply))
                     .flatten();
                 let has_unique = cx.request.op == Op::Gets || cx.request.expect == ReplyFormat::MetaPeek;
-                let last = owners
-                    .members
-                    .get(usize::from(search.last))
-                    .filter(|_| has_unique);
+                let last = if has_unique {
+                    owners.members.get(usize::from(search.last))
+                } else {
+                    None
+                };
                 return match last.map_or(0, |last| owners.tag(last, cx.request.key, cx.request.hashed)) {
                     0 => won.map_or(Step::Accept, Step::Reply),
                     tag => Step::Reply(
@@ -373,7 +381,8 @@ impl Reads {
                 };
             }
             _ if search.passed == 0 => {
-                (search.has_first_missed, search.has_missed) = (true, true);
+                search.has_first_missed = true;
+                search.has_missed = true;
                 search.has_first_placeholder = reply.found_placeholder();
             }
             _ => {
@@ -418,7 +427,9 @@ impl Reads {
             if !search.has_missed {
                 self.grow_timeout(cx.worker.now.get());
             }
-            (search.is_patient, search.passed, search.has_missed) = (true, 0, search.has_first_missed);
+            search.is_patient = true;
+            search.passed = 0;
+            search.has_missed = search.has_first_missed;
             let holders = owners.in_order(key, cx.request.hashed).holders.into_iter();
             let mut first = holders.filter(|member| member.place == usize::from(search.first));
             return match first
@@ -472,7 +483,8 @@ impl Reads {
 
     /// Waits longer for a while, because asking other owners has only added load.
     fn grow_timeout(&self, now: Micros) {
-        let (timeout_ms, (_, grew)) = (self.timeout_ms(now), self.timeout.get());
+        let timeout_ms = self.timeout_ms(now);
+        let (_, grew) = self.timeout.get();
         if now >= grew.after(Duration::from_millis(2 * u64::from(timeout_ms))) {
             self.timeout.set((timeout_ms.saturating_mul(2), now));
         }
@@ -482,10 +494,8 @@ impl Reads {
     fn near<'o>(&self, owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Member> {
         let by_distance =
             || (self.reading.from == ReadFrom::Nearest).then(|| nearest(owners, request, false));
-        owners
-            .near(request)
-            .or_else(by_distance)
-            .filter(|_| owners.replicas() > 1)
+        let near = owners.near(request).or_else(by_distance)?;
+        if owners.replicas() > 1 { Some(near) } else { None }
     }
 
     /// The owner that a get asks first. A share of the gets goes to any other owner, which keeps those replicas from
@@ -508,8 +518,9 @@ impl Reads {
                 return owner;
             }
             None => {
+                let drawn = self.draw();
                 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
-                let (drawn, replicas) = (self.draw(), owners.replicas() as f64);
+                let replicas = owners.replicas() as f64;
                 let is_drawn = drawn < self.reading.others.unwrap_or(READ_OTHERS);
                 (
                     owners.first_warm(request),
@@ -630,7 +641,10 @@ fn nearby_bits(members: &[&Member], key: &[u8]) -> u16 {
 /// Returns a test of whether a server is about as near as the nearest of `members` that can be read. Every server
 /// passes it while no distance is known.
 fn nearby_among<'k>(members: &[&Member], key: &'k [u8]) -> impl Fn(&Member) -> bool + use<'k> {
-    let micros = move |member: &Member| member.round_trip.micros().filter(|_| member.may_read(key));
+    let micros = move |member: &Member| {
+        let micros = member.round_trip.micros()?;
+        if member.may_read(key) { Some(micros) } else { None }
+    };
     let least = members.iter().filter_map(|member| micros(member)).min();
     let limit = least.map(|least| least.saturating_add(least / 2).saturating_add(NEARBY_MICROS));
     move |member| limit.is_none_or(|limit| micros(member).is_some_and(|micros| micros <= limit))

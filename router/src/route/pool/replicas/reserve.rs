@@ -63,7 +63,10 @@ pub(super) async fn reserve<'m>(
             .map(|member| member.account.changes())
             .sum::<u64>()
     };
-    let (batch, changes_before, ended, began) = (batch(), changes(), cx.connections_ended(), cx.now());
+    let batch = batch();
+    let changes_before = changes();
+    let ended = cx.connections_ended();
+    let began = cx.now();
     let asked = lease.ask(replicas, missed);
     let looked = line.look(replicas, missed);
     let replies = ask_all(replicas, &placeholder, cx);

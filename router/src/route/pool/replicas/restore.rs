@@ -36,10 +36,10 @@ const fn has_room(running: usize, value_bytes: usize) -> bool {
 /// Copies the item to `to` from the first of `holders` that has it.
 pub(super) async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedRequest>, cx: &TaskContext) {
     // A marker is stored without a lease, so a replica could bring an earlier one back. The next write spreads it.
-    let Some(read) = request
-        .read_with_cas()
-        .filter(|_| !request.key.ends_with(MARKER_SUFFIX))
-    else {
+    if request.key.ends_with(MARKER_SUFFIX) {
+        return;
+    }
+    let Some(read) = request.read_with_cas() else {
         return;
     };
     let read = Rc::new(read);
@@ -52,7 +52,8 @@ pub(super) async fn copy(to: &Member, holders: &[&Member], request: &Rc<OwnedReq
             .iter()
             .map(|member| Box::pin(is_taken_at(member, request, cx)));
         let leases = join_all(leases.collect()).await;
-        let (is_busy, mut value) = (leases.contains(&Some(true)), None);
+        let is_busy = leases.contains(&Some(true));
+        let mut value = None;
         for (source, _) in holders
             .iter()
             .zip(leases)

@@ -53,13 +53,15 @@ impl Rivals {
     pub(super) fn note_lease(&self, hash: u64, now_us: u64) {
         let mut slot = self.slot(hash);
         if slot.hash == hash || now_us >= slot.contested_until_us {
-            (slot.hash, slot.repeated_until_us) = (hash, now_us + REPEATED_US);
+            slot.hash = hash;
+            slot.repeated_until_us = now_us + REPEATED_US;
         }
     }
 
     pub(super) fn note_rival(&self, hash: u64, now_us: u64) {
         let mut slot = self.slot(hash);
-        (slot.hash, slot.contested_until_us) = (hash, now_us + CONTESTED_US);
+        slot.hash = hash;
+        slot.contested_until_us = now_us + CONTESTED_US;
     }
 }
 
@@ -69,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_contested_key_is_remembered_for_a_while_whatever_else_is_written() {
-        let (rivals, neighbour) = (Rivals::default(), 7 + SLOTS as u64);
+        let rivals = Rivals::default();
+        let neighbour = 7 + SLOTS as u64;
         rivals.note_lease(7, 0);
         assert_eq!(
             [

@@ -66,8 +66,11 @@ impl<'m> Survey<'m> {
         missed: &mut Missed<'m>,
         cx: &TaskContext,
     ) -> Option<(Self, Vec<Rc<OwnedRequest>>)> {
-        let (mut is_first, mut unchanged, first_try) = (true, None, cx.now());
-        let (mut add_tries, mut busy_before) = (0, None);
+        let mut is_first = true;
+        let mut unchanged = None;
+        let first_try = cx.now();
+        let mut add_tries = 0;
+        let mut busy_before = None;
         loop {
             let mut waiting = batch();
             let is_trying = add_tries < ADD_TRIES && waiting.iter().all(|request| request.op == Op::Add);
@@ -75,9 +78,11 @@ impl<'m> Survey<'m> {
             if !is_trying && lease.is_empty() && line.demand() == Demand::Contested {
                 let everyone = owners.in_order(&request.key, &request.hashed).everyone();
                 line.wait(&everyone, deadline, missed).await;
-                (is_first, waiting) = (false, batch());
+                is_first = false;
+                waiting = batch();
             }
-            let (team, batch) = (owners.of(&request.key, &request.hashed), waiting);
+            let team = owners.of(&request.key, &request.hashed);
+            let batch = waiting;
             let everyone = team.everyone();
             let stamp = || {
                 everyone
@@ -85,7 +90,9 @@ impl<'m> Survey<'m> {
                     .map(|member| member.account.changes())
                     .sum::<u64>()
             };
-            let (changes, ended, began) = (stamp(), cx.connections_ended(), cx.now());
+            let changes = stamp();
+            let ended = cx.connections_ended();
+            let began = cx.now();
             // A router that asked everywhere again and again would keep the other servers' turns from its rival.
             let only_at = busy_before.take().map(|busy| [busy]);
             let asked = lease.ask(only_at.as_ref().map_or(&everyone, |busy| busy), missed);
@@ -131,7 +138,8 @@ impl<'m> Survey<'m> {
                     return Some((survey.without_lease(), batch));
                 }
                 Some(_) if is_trying => {
-                    (add_tries, busy_before) = (add_tries + 1, busy);
+                    add_tries += 1;
+                    busy_before = busy;
                     continue;
                 }
                 None if only_at.is_some() => continue,
@@ -200,7 +208,10 @@ impl<'m> Survey<'m> {
     ) -> Self {
         let next = team.holders.iter().copied().find(|member| !missed.has(member));
         Self {
-            leader: next.filter(|_| missed.has(leader)).unwrap_or(leader),
+            leader: match next {
+                Some(next) if missed.has(leader) => next,
+                _ => leader,
+            },
             team,
             seen: Vec::new(),
             held: Held::Unknown,
@@ -217,7 +228,8 @@ impl<'m> Survey<'m> {
         missed: &Missed<'m>,
         cx: &TaskContext,
     ) -> Reads<'m> {
-        let (request, mut wants_value) = (&batch[0], batch.iter().any(|request| needs_value(request)));
+        let request = &batch[0];
+        let mut wants_value = batch.iter().any(|request| needs_value(request));
         let readable = candidates.iter().copied();
         let readable = readable.filter(|member| !missed.has(member) && member.may_read(&request.key));
         let ask = |member: &'m Member| {

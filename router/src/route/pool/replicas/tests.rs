@@ -29,7 +29,8 @@ fn cluster_with(values: [&str; 3], settings: &str) -> Cluster {
             .map(|(at, ms)| (at.to_owned(), Some(Duration::from_millis(ms))))
             .into_iter(),
     );
-    let (tree, mut nodes) = (Recording::in_state(&config, &live), Nodes::default());
+    let tree = Recording::in_state(&config, &live);
+    let mut nodes = Nodes::default();
     for (server, value) in ROLES.into_iter().zip(values).filter(|(_, value)| *value != "-") {
         nodes.ask(server, &format!("add k 7 600 {}~{value}~", value.len()));
     }

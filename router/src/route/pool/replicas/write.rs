@@ -128,10 +128,12 @@ pub(super) async fn write<'m>(
     cx: &'m TaskContext,
 ) -> Option<Written<'m>> {
     let request = order.request;
-    let (lease, line) = (KeyLease::of(request, cx), Line::of(request, rivals, cx));
+    let lease = KeyLease::of(request, cx);
+    let line = Line::of(request, rivals, cx);
     let work = async {
         let waits = (&lease, &line, order.deadline);
-        let (requests, mut taken) = ((request, order.batch), None);
+        let requests = (request, order.batch);
+        let mut taken = None;
         if order.purpose == Purpose::NewItem {
             taken = reserve(owners, (&lease, &line), requests, &mut missed, cx).await;
         }
@@ -147,13 +149,15 @@ pub(super) async fn write<'m>(
             .slow
             .filter(|slow| survey.may_lack_item(owners, request, *slow, cx));
         let is_outdated = missed.has_lacked_lease();
-        let failure = slow
-            .filter(|_| !is_outdated)
-            .filter(|(slow, error)| {
-                *error == UpstreamError::Tko
-                    || order.deadline <= cx.now().after(2 * slow.server.server_timeout)
-            })
-            .map(|(slow, error)| slow.failure(error).failing_as(FailureReply::Error));
+        let cannot_wait = |slow: &Member, error: UpstreamError| {
+            error == UpstreamError::Tko || order.deadline <= cx.now().after(2 * slow.server.server_timeout)
+        };
+        let failure = match slow {
+            Some((slow, error)) if !is_outdated && cannot_wait(slow, error) => {
+                Some(slow.failure(error).failing_as(FailureReply::Error))
+            }
+            _ => None,
+        };
         let mut write = Write {
             owners,
             cx,
@@ -246,7 +250,8 @@ impl<'m> Write<'m, '_> {
     }
 
     async fn run(&mut self, batch: &[Rc<OwnedRequest>]) {
-        let (mut steps, mut only_refuses) = (0, true);
+        let mut steps = 0;
+        let mut only_refuses = true;
         while let rest @ [first, ..] = &batch[self.replies.len()..]
             && steps < STEPS_MAX
             && self.loss.is_none()
@@ -307,7 +312,8 @@ impl<'m> Write<'m, '_> {
 
     /// Replaces the cas uniques in a client's request with those of the leader.
     fn for_leader(&self, request: &Rc<OwnedRequest>) -> Rc<OwnedRequest> {
-        let (survey, mut request) = (&self.survey, Rc::clone(request));
+        let survey = &self.survey;
+        let mut request = Rc::clone(request);
         if let Some(assigned) = request.cas_assigned()
             && let Some(own) = request.with_meta_flag(b'E', tagged(assigned, self.tag(survey.leader)))
         {
@@ -418,15 +424,19 @@ impl<'m> Write<'m, '_> {
             let placeholder = own.and_then(|own| own.placeholder);
             self.survey.held =
                 placeholder.map_or(Held::Nothing, |placeholder| Held::Placeholder(placeholder.cas()));
-            (self.survey.value, self.result, self.is_replaced) = (None, NewValue::Known(None), true);
+            self.survey.value = None;
+            self.result = NewValue::Known(None);
+            self.is_replaced = true;
         }
         if !host::without(host::Rule::MissedServersAreAnnouncedFirst) {
             self.missed.announce(self.request, self.cx).await;
         }
-        self.missed
-            .unrecorded
-            .clone()
-            .filter(|_| self.owners.ledger().survive())
+        let failure = self.missed.unrecorded.clone()?;
+        if self.owners.ledger().survive() {
+            Some(failure)
+        } else {
+            None
+        }
     }
 
     /// Removes the item everywhere. No placeholder ends before all stand, so no owner can get the item back from another.
@@ -453,22 +463,23 @@ impl<'m> Write<'m, '_> {
         if !self.has_plain_writers() {
             return None;
         }
-        let (leader, was_placeholder) = (
-            self.survey.leader,
-            matches!(self.survey.held, Held::Placeholder(_)),
-        );
+        let leader = self.survey.leader;
+        let was_placeholder = matches!(self.survey.held, Held::Placeholder(_));
         let had_item = match self.missed.has(leader) {
             true => None,
             false => placeholders::delete(leader, self.request, &mut self.missed, self.cx).await,
         };
         self.missed.announce(self.request, self.cx).await;
-        (self.survey.held, self.survey.value) = (Held::Nothing, None);
-        (self.result, self.is_replaced) = (NewValue::Known(None), true);
+        self.survey.held = Held::Nothing;
+        self.survey.value = None;
+        self.result = NewValue::Known(None);
+        self.is_replaced = true;
         had_item.map(|had_item| had_item && !was_placeholder)
     }
 
     async fn delete(&mut self, request: &OwnedRequest) {
-        let (held, before) = (self.survey.held, self.placed.len());
+        let held = self.survey.held;
+        let before = self.placed.len();
         let at_leader = self.clear().await;
         let unclaimable = self.placed[before..]
             .iter()
@@ -497,7 +508,8 @@ impl<'m> Write<'m, '_> {
 
     /// Changes the time to live of all replicas. A near one returns the value.
     async fn touch(&mut self, run: &[Rc<OwnedRequest>]) {
-        let (Survey { seen, team, .. }, cx) = (&self.survey, self.cx);
+        let Survey { seen, team, .. } = &self.survey;
+        let cx = self.cx;
         let mut having = Vec::from_iter(
             seen.iter()
                 .filter(|(_, held)| held.is_item())
@@ -520,13 +532,17 @@ impl<'m> Write<'m, '_> {
         });
         let others = Vec::from_iter(others);
         for (request, reply) in plain.iter().zip(asked) {
-            let (mut reply, mut next) = (reply.await, 1);
+            let mut reply = reply.await;
+            let mut next = 1;
             // A set that waits for the lease may have claimed the first replica.
-            while let Some(other) = having.get(next).filter(|_| !is_done(&reply)) {
+            while let Some(other) = having.get(next)
+                && !is_done(&reply)
+            {
                 if reply.failed() {
                     self.missed.add(having[next - 1], reply);
                 }
-                (reply, next) = (other.ask(request, cx).await, next + 1);
+                reply = other.ask(request, cx).await;
+                next += 1;
             }
             let tag = self.tag(having[next - 1]);
             self.replies.push(reply.with_cas_changed(|cas| tagged(cas, tag)));
@@ -556,7 +572,9 @@ impl<'m> Write<'m, '_> {
 
     /// Steps 2 and 3 for commands that go to the leader together.
     async fn change(&mut self, run: &[Rc<OwnedRequest>], is_last: bool) {
-        let (first, leader, cx) = (&run[0], self.survey.leader, self.cx);
+        let first = &run[0];
+        let leader = self.survey.leader;
+        let cx = self.cx;
         let is_set = first.op == Op::Set;
         if needs_value(first) && self.survey.value.is_none() && self.survey.held.is_item() && !self.has_run {
             // Without the value, the placeholders would destroy the last replicas.
@@ -588,7 +606,11 @@ impl<'m> Write<'m, '_> {
             if error.is_none() && self.keeps_replicas() {
                 return;
             }
-            let failure = self.missed.failure.clone().filter(|_| self.missed.has(leader));
+            let failure = if self.missed.has(leader) {
+                self.missed.failure.clone()
+            } else {
+                None
+            };
             error = error.or(failure).or_else(|| Some(leader.unreadable()));
         }
         if let Some(error) = error {
@@ -614,7 +636,8 @@ impl<'m> Write<'m, '_> {
             Some(_) if is_last && !has_jitter => None,
             Some(_) => first.inspect(),
             // Other routes to a server may let the read overtake the command.
-            None => first.read_with_cas().filter(|_| leader.handle.server().is_some()),
+            None if leader.handle.server().is_some() => first.read_with_cas(),
+            None => None,
         };
         let behind = behind.map(|read| leader.ask(&Rc::new(read), cx));
         let replies = join_all(asked).await;
@@ -701,7 +724,8 @@ impl<'m> Write<'m, '_> {
         replies: Vec<Reply>,
         (held, value): (Held, Option<Value>),
     ) {
-        let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
+        let leader = self.survey.leader;
+        let tag = self.tag(self.survey.leader);
         for ((request, form), reply) in run.iter().zip(forms).zip(replies) {
             // A write that takes no leases has come between. The command is decided again.
             if matches!(reply.kind(), Kind::Exists | Kind::NotFound)
@@ -718,14 +742,17 @@ impl<'m> Write<'m, '_> {
                 .push(as_reply_to(request, reply).with_cas_changed(|cas| tagged(cas, tag)));
         }
         self.placed.retain(|placed| !placed.member.is(leader));
-        (self.survey.held, self.survey.seen) = (held, vec![(leader, held)]);
-        (self.survey.value, self.result) = (value.clone(), NewValue::Known(value));
+        self.survey.held = held;
+        self.survey.seen = vec![(leader, held)];
+        self.survey.value = value.clone();
+        self.result = NewValue::Known(value);
     }
 
     /// The leader has failed, or has no item after the commands. Readers may have seen any of their results there, so
     /// all commands count as done.
     fn note_loss(&mut self, run: &[Rc<OwnedRequest>], replies: Vec<Reply>, failure: Option<Reply>) {
-        let (leader, tag) = (self.survey.leader, self.tag(self.survey.leader));
+        let leader = self.survey.leader;
+        let tag = self.tag(self.survey.leader);
         let mut loss = Loss {
             made_up: Vec::new(),
             needs_item: !self.is_replaced && run[0].op != Op::Set,
@@ -767,12 +794,15 @@ impl<'m> Write<'m, '_> {
         // A server that could not be asked may have refused the command.
         let is_decided = self.survey.held != Held::Unknown || run[0].op == Op::Set;
         self.placed.retain(|placed| !placed.member.is(leader));
-        (self.result, self.loss) = (NewValue::Known(value.filter(|_| is_decided)), Some(loss));
+        self.result = NewValue::Known(if is_decided { value } else { None });
+        self.loss = Some(loss);
     }
 
     /// Step 4.
     async fn finish(mut self) -> Written<'m> {
-        let (request, leader, cx) = (self.request, self.survey.leader, self.cx);
+        let request = self.request;
+        let leader = self.survey.leader;
+        let cx = self.cx;
         if !self.is_prepared && self.placed.is_empty() {
             drop(self.lease.release(&self.missed));
             return self.written();
@@ -795,7 +825,8 @@ impl<'m> Write<'m, '_> {
                 .filter_map(|placed| self.end(placed, value.as_ref())),
         );
         let released = self.lease.release(&self.missed);
-        let (mut replicas, mut disturbed) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut disturbed = Vec::new();
         for (member, reply) in ends {
             let reply = reply.await;
             match reply.kind() {
@@ -868,18 +899,20 @@ impl<'m> Write<'m, '_> {
         }: &Placed<'m>,
         value: Option<&Value>,
     ) -> Option<(&'m Member, Subrequest)> {
-        let (request, cx) = (self.request, self.cx);
+        let request = self.request;
+        let cx = self.cx;
         let Some(placeholder) = placeholder.map(|placeholder| placeholder.on(&member.account, cx)) else {
             // A server without placeholders may have got a value from a write that takes no leases.
-            return Some((
-                member,
-                member.ask(&Rc::new(request.delete().filter(|_| self.has_run)?), cx),
-            ));
+            if !self.has_run {
+                return None;
+            }
+            let delete = Rc::new(request.delete()?);
+            return Some((member, member.ask(&delete, cx)));
         };
         let is_holder = self.survey.team.holders.iter().any(|holder| holder.is(member));
         let is_current = *had_item || self.loss.as_ref().is_none_or(|loss| !loss.needs_item);
-        let end = match value.filter(|_| is_holder && is_current && placeholder.is_good(cx)) {
-            Some(value) => {
+        let end = match value {
+            Some(value) if is_holder && is_current && placeholder.is_good(cx) => {
                 let assigned = self.assigned.map(|assigned| tagged(assigned, self.tag(member)));
                 let store = request.store_copy(placeholder.cas(), value, assigned)?;
                 // A failed `cas` leaves no pending delete, but only a server that may be read gets one.
@@ -889,8 +922,8 @@ impl<'m> Write<'m, '_> {
                 }
             }
             // A set that waits for the lease may have destroyed this replica. The placeholder makes other writes wait for it.
-            None if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,
-            None => request.give_back(placeholder.cas())?,
+            _ if self.loss.is_some() && self.missed.has(self.survey.leader) => return None,
+            _ => request.give_back(placeholder.cas())?,
         };
         Some((member, member.ask(&Rc::new(end), cx)))
     }
@@ -899,11 +932,13 @@ impl<'m> Write<'m, '_> {
     fn correct_replies(&mut self, replicas: &[(&Member, Option<u64>)]) {
         let made_up = self.loss.as_mut().map(|loss| std::mem::take(&mut loss.made_up));
         let made_up = made_up.unwrap_or_default();
-        for (place, original) in made_up.iter().rev().filter(|_| replicas.is_empty()) {
-            match original {
-                Some(reply) => self.replies[*place] = reply.clone(),
-                None if *place + 1 == self.replies.len() => self.replies.truncate(*place),
-                None => self.replies[*place] = Reply::server_error("the item was lost during the write"),
+        if replicas.is_empty() {
+            for (place, original) in made_up.iter().rev() {
+                match original {
+                    Some(reply) => self.replies[*place] = reply.clone(),
+                    None if *place + 1 == self.replies.len() => self.replies.truncate(*place),
+                    None => self.replies[*place] = Reply::server_error("the item was lost during the write"),
+                }
             }
         }
         let near = self.owners.near(&self.request.into());

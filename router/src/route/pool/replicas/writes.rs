@@ -235,7 +235,8 @@ impl Writes {
             let longest = BACKOFF_MAX.min(Duration::from_millis(10) * attempt * attempt);
             cx.sleep(longest.mul_f64(host::random::unit())).await;
         }
-        let (ledger, any) = (self.owners.ledger(), &self.owners.members[0].account);
+        let ledger = self.owners.ledger();
+        let any = &self.owners.members[0].account;
         if any.is_readable() || has_read_lease(ledger, any) {
             return Ok(());
         }
@@ -284,7 +285,12 @@ impl Writes {
         };
         let held = Held::of(&first.ask(&Rc::new(request.describe()?), cx).await);
         first.has_failed.set(held.is_err());
-        held.ok().filter(|_| first.may_read(&request.key))
+        let held = held.ok()?;
+        if first.may_read(&request.key) {
+            Some(held)
+        } else {
+            None
+        }
     }
 
     /// Gives all owners of the key the value of the first one that has it. Returns an error if that took too long.
