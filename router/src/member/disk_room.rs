@@ -18,7 +18,7 @@ const RESERVE_BYTES: u64 = 4 << 20;
 /// Fills the reserve up, with at most a quarter of the room. Its bytes are random, so that no file system compresses them.
 fn reserve(state: &Path, free_bytes: u64) -> io::Result<()> {
     let path = state.join(RESERVE);
-    let length = fs::metadata(&path).map_or(0, |it| it.len());
+    let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
     let lacking = RESERVE_BYTES
         .min(free_bytes.saturating_add(length) / 4)
         .saturating_sub(length);

@@ -20,7 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 impl Membership {
     /// The caller must not drop the future.
     pub(crate) async fn found(&self, force: Force) -> Result<Founded, String> {
-        let (_exclusive, until) = (self.founding.lock().await, clock::now() + START_TIMEOUT);
+        let _exclusive = self.founding.lock().await;
+        let until = clock::now() + START_TIMEOUT;
         loop {
             // Of two members that try at once, at least one sees the other's announcement or cluster, because each
             // announces before it asks.
@@ -50,7 +51,8 @@ impl Membership {
 
     async fn attempt(&self, force: Force) -> Result<Founded, Refusal> {
         let survey = self.survey(BTreeSet::new()).await;
-        let (mut own, role) = (self.own(), self.shared.role.as_ref());
+        let mut own = self.own();
+        let role = self.shared.role.as_ref();
         if role.is_some_and(|role| role.coordinator().is_some()) {
             own.stage = Stage::Joined;
         }

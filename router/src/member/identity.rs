@@ -87,7 +87,7 @@ pub(super) fn not_joined(name: &str, why: &str) -> Problem {
 }
 
 pub(super) fn log_new(problems: &[Problem], logged: &[Problem]) {
-    for Problem { code, what, cure, .. } in problems.iter().filter(|it| !logged.contains(it)) {
+    for Problem { code, what, cure, .. } in problems.iter().filter(|problem| !logged.contains(problem)) {
         match code {
             Code::NoCluster | Code::NotJoined | Code::AddressUnproven => {
                 info!(event = code.name(), "{what}. {cure}")
@@ -119,7 +119,7 @@ impl Identity {
         let written = Saved::read(disk.files(), &wishes.state)?;
         if let Some(member) = written
             .as_ref()
-            .filter(|it| wishes.join.is_empty() && it.cluster.is_some())
+            .filter(|saved| wishes.join.is_empty() && saved.cluster.is_some())
         {
             return Err(format!(
                 "this machine is a member of a cluster, and would serve stale values alone: add --join {}. \
@@ -131,7 +131,7 @@ impl Identity {
         }
         let former = written
             .clone()
-            .filter(|it| it.join.is_empty() == wishes.join.is_empty());
+            .filter(|saved| saved.join.is_empty() == wishes.join.is_empty());
         let (join, admin, is_proven) = await_address(&wishes, &surveyor, former.as_ref(), tell).await;
         let identity = Self {
             is_dissolved: written.is_some() && former.is_none(),
@@ -156,8 +156,8 @@ impl Identity {
             return Err(format!("{what}. {cure}"));
         }
         let security = identity.wishes.security;
-        if let Some(cluster) = (identity.saved.cluster.as_ref())
-            .filter(|_| identity.saved.security.is_some_and(|it| it != security))
+        if let Some(cluster) = &identity.saved.cluster
+            && identity.saved.security.is_some_and(|saved| saved != security)
             && let Some(why) = identity.survey().await.unfit_security(cluster, security)
         {
             return Err(why);
@@ -166,7 +166,9 @@ impl Identity {
     }
 
     fn survey(&self) -> impl Future<Output = control::internal::membership::Survey> + use<> {
-        let (surveyor, own, join) = (self.surveyor.clone(), self.own(), self.wishes.join.clone());
+        let surveyor = self.surveyor.clone();
+        let own = self.own();
+        let join = self.wishes.join.clone();
         async move {
             surveyor
                 .survey(&own, &surveyor.resolve(&join).await, BTreeSet::new())
@@ -188,7 +190,8 @@ impl Identity {
 
     /// Sets what the member says of itself. `server` needs no name.
     pub fn describe(&self, mut server: Option<Server>) {
-        let (Wishes { name, join, .. }, saved) = (&self.wishes, &self.saved);
+        let Wishes { name, join, .. } = &self.wishes;
+        let saved = &self.saved;
         if let Some(server) = &mut server {
             (server.name).clone_from(saved.place.as_ref().map_or(name, |place| &place.name));
         }
@@ -222,7 +225,8 @@ impl Identity {
         let mut named = addresses_of(&self.join);
         named.push(self.admin.to_string());
         options.coordinator = (!is_alone).then(|| Coordinator::Router(named.join(",")));
-        (options.admin, options.spool) = (Some(self.admin.to_string()), Some(self.router_state(is_alone)));
+        options.admin = Some(self.admin.to_string());
+        options.spool = Some(self.router_state(is_alone));
         options.copies = if is_alone { 1 } else { self.wishes.replicas };
         options.sharded = match self.own().server {
             Some(server) => vec![server.entry()],
@@ -256,7 +260,7 @@ impl Identity {
         let survey = self.survey().await;
         let found = survey
             .proven()
-            .find(|(.., it)| it.has_records && !it.servers.is_empty());
+            .find(|(.., report)| report.has_records && !report.servers.is_empty());
         match found {
             Some((.., report)) => Ok(report.servers.clone()),
             None => Err(survey.problems(&self.own())),
@@ -303,7 +307,9 @@ impl Identity {
 
     /// Takes the address for good.
     pub(super) fn settle(&mut self) -> Result<(), String> {
-        let (server, name, saved) = (self.own().server, &self.wishes.name, &mut self.saved);
+        let server = self.own().server;
+        let name = &self.wishes.name;
+        let saved = &mut self.saved;
         let has_moved = saved.admin.ip() != self.admin.ip();
         // Routers know a server's missed writes by its address. Items from any other past may be stale.
         let places = saved.place.as_ref().zip(server.as_ref());
@@ -318,20 +324,25 @@ impl Identity {
         if let Some(place) = &mut saved.place {
             place.is_inherited |= has_moved && saved.name.as_ref().unwrap_or(&place.name) != name;
         }
-        if let Some(Server { name, address, .. }) = server.filter(|_| self.wishes.join.is_empty()) {
+        if self.wishes.join.is_empty()
+            && let Some(Server { name, address, .. }) = server
+        {
             saved.place = Some(Place {
                 name,
                 address,
                 is_inherited: false,
             });
         }
-        (saved.admin, saved.name, saved.join) = (self.admin, Some(name.clone()), self.wishes.join.clone());
+        saved.admin = self.admin;
+        saved.name = Some(name.clone());
+        saved.join = self.wishes.join.clone();
         saved.security = Some(self.wishes.security);
         if self.written.as_ref() == Some(&self.saved) {
             return Ok(());
         }
-        let has_all_that_matters =
-            |it: &Saved| (&it.id, it.admin, &it.place) == (&self.saved.id, self.admin, &self.saved.place);
+        let has_all_that_matters = |written: &Saved| {
+            (&written.id, written.admin, &written.place) == (&self.saved.id, self.admin, &self.saved.place)
+        };
         match self.saved.write(self.disk.files(), &self.wishes.state) {
             Ok(()) => self.written = Some(self.saved.clone()),
             Err(_) if self.written.as_ref().is_some_and(has_all_that_matters) => {}
@@ -348,7 +359,8 @@ async fn await_address(
     former: Option<&Saved>,
     mut tell: impl FnMut(&str),
 ) -> (Vec<Entry>, SocketAddr, bool) {
-    let (interfaces, mut has_told) = (&*surveyor.neighbours, false);
+    let interfaces = &*surveyor.neighbours;
+    let mut has_told = false;
     loop {
         let join = surveyor.resolve(&wishes.join).await;
         let why = match wishes.advertise {

@@ -36,7 +36,8 @@ impl Membership {
         let (Some(identity), Some(role)) = (self.identity.lock().take(), &self.shared.role) else {
             return std::future::pending().await;
         };
-        let (paused, reaching) = (Arc::clone(self), Arc::clone(self));
+        let paused = Arc::clone(self);
+        let reaching = Arc::clone(self);
         host::spawn(async move { paused.pauses.watch(&paused.shared).await });
         host::spawn(async move { reaching.watch_quorum().await });
         let mut keeper = Keeper {
@@ -85,10 +86,8 @@ impl Keeper<'_> {
                 },
             };
             problems.extend(self.membership.minority_problem());
-            let (name, state) = (
-                self.identity.wishes.name.clone(),
-                self.identity.wishes.state.clone(),
-            );
+            let name = self.identity.wishes.name.clone();
+            let state = self.identity.wishes.state.clone();
             let of_disk = self
                 .identity
                 .disk
@@ -117,10 +116,11 @@ impl Keeper<'_> {
             is_stopping,
             ..
         } = self.membership;
-        let (server, ring) = (self.membership.own().server, self.membership.ring());
+        let server = self.membership.own().server;
+        let ring = self.membership.ring();
         let is_listed = server
             .zip(ring)
-            .is_some_and(|(own, ring)| ring.new.iter().any(|it| it.name == own.name));
+            .is_some_and(|(own, ring)| ring.new.iter().any(|server| server.name == own.name));
         let can_write = of_disk.is_none()
             && !self.has_save_failed
             && !self.has_promotion_failed
@@ -137,7 +137,8 @@ impl Keeper<'_> {
 
     /// The address that the member would take at a restart, if it should restart for that.
     async fn other_address(&self) -> Option<std::net::IpAddr> {
-        let (identity, neighbours) = (&self.identity, &*self.identity.surveyor.neighbours);
+        let identity = &self.identity;
+        let neighbours = &*self.identity.surveyor.neighbours;
         let ip = identity.admin.ip();
         if identity.wishes.advertise.is_some() {
             return None;
@@ -147,12 +148,13 @@ impl Keeper<'_> {
             self.survey_all().await;
         }
         let join = self.membership.join.lock().clone();
-        let choice = membership::choose(
-            &join,
-            Some(identity.saved.admin.ip()).filter(|_| identity.written.is_some()),
-            neighbours,
-        );
-        let choice = choice.filter(|it| it.ip() != ip && !it.ip().is_loopback())?;
+        let former = if identity.written.is_some() {
+            Some(identity.saved.admin.ip())
+        } else {
+            None
+        };
+        let choice = membership::choose(&join, former, neighbours);
+        let choice = choice.filter(|address| address.ip() != ip && !address.ip().is_loopback())?;
         let is_due =
             is_lost || !identity.is_proven || matches!(choice, Choice::Named(_)) && self.may_return().await;
         is_due.then(|| choice.ip())
@@ -169,7 +171,7 @@ impl Keeper<'_> {
                     && progress
                         .replicas
                         .values()
-                        .all(|it| it.full >= it.wanted.min(record.new.len()))
+                        .all(|replicas| replicas.full >= replicas.wanted.min(record.new.len()))
             })
         };
         if is_in_sync().is_none() {
@@ -177,27 +179,30 @@ impl Keeper<'_> {
         }
         sleep(USUAL.mul_f64(host::random::unit())).await;
         presence.send_modify(|own| own.is_returning = true);
-        let (survey, own) = (self.survey_all().await, self.membership.own());
+        let survey = self.survey_all().await;
+        let own = self.membership.own();
         let stays = |address: &String| {
-            let runs = |member: &Member| member.server.iter().any(|it| it.address == *address);
+            let runs = |member: &Member| member.server.iter().any(|server| server.address == *address);
             runs(&own)
-                || survey.proven().any(|(_, peer, it)| {
-                    runs(&peer.member) && it.presence.as_ref().is_none_or(|it| !it.is_returning)
+                || survey.proven().any(|(_, peer, report)| {
+                    runs(&peer.member)
+                        && report
+                            .presence
+                            .as_ref()
+                            .is_none_or(|presence| !presence.is_returning)
                 })
         };
         let may_return =
-            is_in_sync().is_some_and(|(record, _)| record.new.iter().all(|it| stays(&it.address)));
+            is_in_sync().is_some_and(|(record, _)| record.new.iter().all(|server| stays(&server.address)));
         presence.send_modify(|own| own.is_returning = may_return);
         may_return
     }
 
     /// Opens the server once another member has given a signed answer by the route of the guessed address.
     async fn look_for_proof(&mut self) -> Result<Look, String> {
-        let (survey, own, ip) = (
-            self.survey_all().await,
-            self.membership.own(),
-            self.identity.admin.ip(),
-        );
+        let survey = self.survey_all().await;
+        let own = self.membership.own();
+        let ip = self.identity.admin.ip();
         let neighbours = &self.identity.surveyor.neighbours;
         let mut answered = survey
             .proven()
@@ -221,7 +226,8 @@ impl Keeper<'_> {
     async fn save(&mut self, edit: impl FnOnce(&mut Saved)) {
         let identity = &mut self.identity;
         edit(&mut identity.saved);
-        let (saved, state) = (identity.saved.clone(), identity.wishes.state.clone());
+        let saved = identity.saved.clone();
+        let state = identity.wishes.state.clone();
         identity.presence.send_modify(|own| {
             own.placed_at = saved.place.as_ref().map(|place| place.address.clone());
             own.member.id.clone_from(&saved.id);
@@ -236,7 +242,9 @@ impl Keeper<'_> {
             .disk
             .run(move |files| saved.write(files, &state).map(|()| saved))
             .await;
-        if let (Err(error), false) = (&written, self.has_save_failed) {
+        if let Err(error) = &written
+            && !self.has_save_failed
+        {
             error!(%error, "cannot save this member's place: repair its --state directory before it restarts");
         }
         self.has_save_failed = written.is_err();
@@ -246,12 +254,13 @@ impl Keeper<'_> {
     /// The pool's record and whether no change runs or waits, if the router follows its coordinator.
     fn record(&self) -> Option<(PoolRecord, bool)> {
         let shared = &self.membership.shared;
-        let cluster = shared.cluster.as_ref().filter(|it| it.trouble.lock().is_none())?;
+        let cluster = shared
+            .cluster
+            .as_ref()
+            .filter(|cluster| cluster.trouble.lock().is_none())?;
         let view = Arc::clone(&cluster.view.lock());
-        let (ring, own) = (
-            view.rings.get(POOL)?,
-            view.routers.get(&shared.control_settings.id)?,
-        );
+        let ring = view.rings.get(POOL)?;
+        let own = view.routers.get(&shared.control_settings.id)?;
         let is_idle =
             ring.record.phase == Phase::Steady && view.wants.is_empty() && own.record.heard >= ring.revision;
         (own.record.heard > 0 && self.role.report().is_in_touch()).then(|| (ring.record.clone(), is_idle))
@@ -266,18 +275,22 @@ impl Keeper<'_> {
         }
         let view = Arc::clone(&self.membership.shared.cluster.as_ref()?.view.lock());
         let want = &view.wants.get(POOL)?.record;
-        let lacks_own = (want.servers.iter()).any(|it| it.name == own.name && it.address != own.address);
+        let lacks_own =
+            (want.servers.iter()).any(|server| server.name == own.name && server.address != own.address);
         record.ring.new.clone_from(&want.servers);
         record.spread = want.spread.clone().unwrap_or(record.spread);
         (record.phase == Phase::Steady && want.from == MEMBER && lacks_own).then_some(record)
     }
 
     async fn look(&mut self) -> Look {
-        let cluster = self.role.coordinator().map(|it| it.cluster_id);
+        let cluster = self.role.coordinator().map(|coordinator| coordinator.cluster_id);
         let alone_with = self.membership.alone_with.lock().clone();
         if self.role.report().is_in_touch() {
             self.has_promotion_failed = false;
-            (self.membership.presence).send_modify(|own| (own.unheard_ms, own.has_majority) = (0, false));
+            (self.membership.presence).send_modify(|own| {
+                own.unheard_ms = 0;
+                own.has_majority = false;
+            });
         }
         self.save(|saved| {
             saved.alone_with = alone_with;
@@ -340,7 +353,8 @@ impl Keeper<'_> {
         let unjoined = |why: &str, pause| Look(vec![not_joined(&own.name, why)], pause);
         let moves = match step {
             Step::Hold(name) => {
-                let (address, is_inherited) = (server.address.clone(), false);
+                let address = server.address.clone();
+                let is_inherited = false;
                 self.save(|saved| {
                     saved.place = Some(Place {
                         name,
@@ -355,8 +369,11 @@ impl Keeper<'_> {
             Step::Report(problem) => return Look(vec![problem], USUAL),
             Step::Wait => return unjoined("", USUAL),
             Step::BecomeNew => {
-                self.save(|saved| (saved.id, saved.place) = (new_id(), None))
-                    .await;
+                self.save(|saved| {
+                    saved.id = new_id();
+                    saved.place = None;
+                })
+                .await;
                 return unjoined("", BUSY);
             }
             _ if self.list_to_edit(server, record).is_none() => return unjoined("", BUSY),
@@ -364,11 +381,10 @@ impl Keeper<'_> {
             Step::Move(moves) => moves,
         };
         // A change with a server that is out of reach would wait for ever.
-        let is_listed = record.new.iter().any(|it| it.address == server.address);
-        if let Some(coordinator) = self
-            .role
-            .coordinating_router()
-            .filter(|_| !is_listed && self.record().is_some())
+        let is_listed = record.new.iter().any(|listed| listed.address == server.address);
+        if let Some(coordinator) = self.role.coordinating_router()
+            && !is_listed
+            && self.record().is_some()
             && let Some(why) = self
                 .identity
                 .surveyor
@@ -416,7 +432,7 @@ impl Keeper<'_> {
             is_down: false,
         }));
         let step = decide(&pool, &[]);
-        if matches!(step, Step::Hold(_) | Step::Add) || pool.iter().all(|it| it.name != server.name) {
+        if matches!(step, Step::Hold(_) | Step::Add) || pool.iter().all(|listed| listed.name != server.name) {
             return step;
         }
         let surveyor = &self.identity.surveyor;
@@ -444,7 +460,8 @@ impl Keeper<'_> {
 }
 
 fn log(step: &Step, own: &Server) {
-    let (server, address) = (&own.name, &own.address);
+    let server = &own.name;
+    let address = &own.address;
     match step {
         Step::Hold(server) => info!(
             event = "member_placed",
@@ -474,7 +491,8 @@ fn log(step: &Step, own: &Server) {
 fn edited(record: &PoolRecord, own: &Server, moves: &BTreeMap<String, String>) -> ServerList {
     let tls = if own.uses_tls { ":ascii:tls" } else { "" };
     let mut servers = Vec::from_iter(record.new.iter().map(|listed| {
-        let (name, address) = (&listed.name, moves.get(&listed.name).unwrap_or(&listed.address));
+        let name = &listed.name;
+        let address = moves.get(&listed.name).unwrap_or(&listed.address);
         let zone = record
             .spread
             .zones
@@ -492,6 +510,10 @@ fn edited(record: &PoolRecord, own: &Server, moves: &BTreeMap<String, String>) -
         servers.push(own.entry());
         weights.push(weights.iter().sum::<f64>() / weights.len().max(1) as f64);
     }
-    let weights = Some(weights).filter(|_| record.new.iter().any(|listed| listed.weight != Weight::ONE));
+    let weights = if record.new.iter().any(|listed| listed.weight != Weight::ONE) {
+        Some(weights)
+    } else {
+        None
+    };
     ServerList { servers, weights }
 }

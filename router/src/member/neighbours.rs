@@ -103,7 +103,7 @@ impl Neighbours for System {
         );
         let preview: Preview = serde_json::from_str(&answer.await.ok()?).ok()?;
         let mut servers = preview.pools.into_iter().flat_map(|pool| pool.servers);
-        servers.find(|it| it.name == probed.name)?.error
+        servers.find(|server| server.name == probed.name)?.error
     }
 
     async fn hand_over(&self, address: &str) -> bool {
@@ -163,7 +163,7 @@ impl Surveyor {
             let parsed = address
                 .parse()
                 .ok()
-                .filter(|it| all.iter().all(|(_, named)| *named != Some(*it)));
+                .filter(|parsed| all.iter().all(|(_, named)| *named != Some(*parsed)));
             all.extend(parsed.map(|parsed| (address, Some(parsed))));
         }
         let asked = all
@@ -198,7 +198,10 @@ impl Surveyor {
             Err(Unanswered::Failed(why)) => (None, Some(why)),
         };
         // A member of 0.4.0 signs no description of itself.
-        let member = match (report.as_ref().and_then(|it| it.presence.as_ref()), failure) {
+        let member = match (
+            report.as_ref().and_then(|report| report.presence.as_ref()),
+            failure,
+        ) {
             (Some(presence), _) => Some(presence.member.clone()),
             (None, Some(why)) => return Answer::Silent(why),
             (None, None) => self.neighbours.member_at(address).await,
@@ -206,13 +209,13 @@ impl Surveyor {
         let Some(member) = member else {
             return Answer::Stranger;
         };
-        let server_error = match member.server.as_ref().filter(|_| report.is_some()) {
-            Some(server) => self
+        let server_error = match &member.server {
+            Some(server) if report.is_some() => self
                 .connect(&server.address)
                 .await
                 .err()
                 .map(|error| error.to_string()),
-            None => None,
+            _ => None,
         };
         Answer::Member(Box::new(Peer {
             member,

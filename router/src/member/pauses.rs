@@ -21,7 +21,8 @@ impl Pauses {
 
     /// Since when the process has run without a pause.
     pub(super) fn awake_since(&self) -> Instant {
-        let (now, (since, ticked)) = (clock::now(), &mut *self.0.lock());
+        let now = clock::now();
+        let (since, ticked) = &mut *self.0.lock();
         if *ticked + GAP_MAX < now {
             *since = now;
         }

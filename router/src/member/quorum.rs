@@ -34,7 +34,8 @@ impl Membership {
         let probes = all
             .into_iter()
             .map(|address| async move { self.surveyor.connect(&address).await.map(|()| address) });
-        let (mut probes, mut answered) = (FuturesUnordered::from_iter(probes), BTreeSet::new());
+        let mut probes = FuturesUnordered::from_iter(probes);
+        let mut answered = BTreeSet::new();
         while let Some(probed) = probes.next().await {
             answered.extend(probed.ok());
             if has_half(ring, &answered) {
@@ -45,10 +46,16 @@ impl Membership {
     }
 
     pub(super) async fn watch_quorum(&self) -> Infallible {
-        let (shared, mut quorum) = (&self.shared, Quorum::default());
+        let shared = &self.shared;
+        let mut quorum = Quorum::default();
         let mut progress = shared.change.progress.subscribe();
         loop {
-            let Some(ring) = self.ring().filter(|_| shared.settings.needs_half) else {
+            let ring = if shared.settings.needs_half {
+                self.ring()
+            } else {
+                None
+            };
+            let Some(ring) = ring else {
                 let _ = timeout(TICK * 4, progress.changed()).await;
                 continue;
             };
@@ -81,7 +88,8 @@ impl Membership {
             .iter()
             .filter(|(_, answers)| **answers)
             .map(|(address, _)| address.clone());
-        let (answering, began) = (BTreeSet::from_iter(answering), clock::now());
+        let answering = BTreeSet::from_iter(answering);
+        let began = clock::now();
         // In a large pool, only a few servers are polled.
         let is_quiet = answering.len() == polled.len() && !polled.is_empty() && !self.lacks_a_router();
         let is_excused = self.alone_with.lock().is_some();
@@ -122,19 +130,19 @@ impl Membership {
             .as_ref()
             .map(|cluster| std::sync::Arc::clone(&cluster.view.lock()));
         self.shared.lacks_coordinator()
-            || view.is_some_and(|view| view.routers().any(|it| !view.is_alive(it)))
+            || view.is_some_and(|view| view.routers().any(|router| !view.is_alive(router)))
     }
 
     /// Whether the member has read the others' pending deletes from the servers that have `answered`, and follows the
     /// newest coordinator.
     async fn has_caught_up(&self, answered: &BTreeSet<String>) -> bool {
         let polled = polled_servers(&self.shared.invalidations);
-        let (Some(role), true) = (
-            &self.shared.role,
-            answered.iter().all(|it| polled.get(it) != Some(&false)),
-        ) else {
+        let Some(role) = &self.shared.role else {
             return false;
         };
+        if answered.iter().any(|address| polled.get(address) == Some(&false)) {
+            return false;
+        }
         let survey = self.survey(role.report().routers).await;
         let mine = role.report().claim;
         let mut claims = survey.proven().filter_map(|(.., report)| report.claim.as_ref());
@@ -143,12 +151,12 @@ impl Membership {
 
     /// Returns whether the member is in a minority. With `force`, it then serves until another server answers.
     pub(crate) async fn excuse_minority(&self, force: Force) -> bool {
-        let Some(ring) = self
-            .ring()
-            .filter(|_| self.shared.settings.needs_half && !self.has_earlier_release())
-        else {
+        let Some(ring) = self.ring() else {
             return false;
         };
+        if !self.shared.settings.needs_half || self.has_earlier_release() {
+            return false;
+        }
         let answered = self.probe(&ring).await;
         let is_minority = !has_half(&ring, &answered);
         if is_minority && force == Force::Yes {

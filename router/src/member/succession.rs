@@ -32,14 +32,17 @@ impl Membership {
         let offer = async {
             // A hand-over to this member may just be ending.
             let me = role.settled_report().await;
-            let others = me.routers.iter().filter(|_| me.standing == Standing::Coordinator);
-            let mut answers = FuturesUnordered::from_iter(
-                others.map(|address| async move { (routers.ask(address, None).await, address) }),
-            );
+            let mut answers = FuturesUnordered::new();
+            if me.standing == Standing::Coordinator {
+                for address in &me.routers {
+                    answers.push(async move { (routers.ask(address, None).await, address) });
+                }
+            }
             while let Some((answer, address)) = answers.next().await {
                 let report = answer.ok().and_then(|signed| seal.open::<Report>(&signed));
-                let may_lead = report
-                    .is_some_and(|it| it.claim == me.claim && it.presence.is_some_and(|it| it.may_lead));
+                let may_lead = report.is_some_and(|report| {
+                    report.claim == me.claim && report.presence.is_some_and(|presence| presence.may_lead)
+                });
                 if may_lead && neighbours.hand_over(address).await {
                     return info!(
                         event = "role_handed_over",
@@ -59,10 +62,8 @@ impl Membership {
             .fold(self.pauses.awake_since(), Ord::max);
         let unheard_ms = u64::try_from(clock::since(since).as_millis()).unwrap_or(u64::MAX);
         self.presence.send_modify(|own| own.unheard_ms = unheard_ms);
-        let (me, others) = (
-            role.report(),
-            Vec::from_iter(survey.proven().map(|(.., report)| report)),
-        );
+        let me = role.report();
+        let others = Vec::from_iter(survey.proven().map(|(.., report)| report));
         let (Some(ring), Some(silent)) = (self.ring(), &me.claim) else {
             return Ok(());
         };

@@ -36,7 +36,8 @@ impl Core {
         let memo = route.after_attempt(&account);
         let resume = |core: &mut Self, key: &[u8], to: ReplyTo| {
             let key = Key::new(key).expect("the key was sent to a server");
-            let (with_cas, touch) = (asked.op == Op::Gets, None);
+            let with_cas = asked.op == Op::Gets;
+            let touch = None;
             let single = KeyRequest::Get { with_cas, touch, key };
             let request = RequestRef::new(&single, key.as_bytes(), 0);
             walk::resume_attempt(core, (&route, memo), reply, &request, (to, asked.quiet));
@@ -50,7 +51,8 @@ impl Core {
         };
         let missing = retrieval.ask_again(part, found, keys);
         for (key, bytes) in missing {
-            let (op, touch) = (asked.op, None);
+            let op = asked.op;
+            let touch = None;
             self.batch = Some(Batch { id, op, touch, key });
             resume(self, bytes, ReplyTo::Key { id, key });
         }

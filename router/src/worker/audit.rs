@@ -16,7 +16,11 @@ impl Core {
         if !(self.now.0 / 1000).is_multiple_of(period_ms) {
             return;
         }
-        let (mut all, mut replies, mut gathered, mut uploads, mut downloads) = (0, 0, 0, 0, 0);
+        let mut all = 0;
+        let mut replies = 0;
+        let mut gathered = 0;
+        let mut uploads = 0;
+        let mut downloads = 0;
         for (_, client) in self.sessions.clients.iter() {
             self.audit_flow(client);
             all += client.memory.all_bytes() as u64;
@@ -66,7 +70,8 @@ impl Core {
     }
 
     fn will_release(&self, client: &Client, hold: Hold) -> bool {
-        let (id, sessions) = (client.id, &self.sessions);
+        let id = client.id;
+        let sessions = &self.sessions;
         let has_task = || self.writers.values().any(|(writer, ..)| *writer == id);
         let is_memory_checked = self.client_memory.check_at.is_some();
         match hold {

@@ -85,7 +85,8 @@ impl Core {
         }
         self.backpressure.waiting_bytes = waiting_bytes;
         let is_short = self.room_for_requests().is_none();
-        let (servers, sessions) = (&self.servers, &mut self.sessions);
+        let servers = &self.servers;
+        let sessions = &mut self.sessions;
         self.backpressure.clients.retain(|&(id, server)| {
             let is_held = servers.get(server).is_some_and(|upstream| {
                 upstream.is_crowded() || upstream.is_crowded_by(id) || is_short && upstream.has_waiting()

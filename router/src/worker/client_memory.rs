@@ -75,7 +75,8 @@ impl Core {
     /// lacks. Pauses the client if there is no memory for them.
     pub(super) fn await_rest(&mut self, id: ClientId, received: &[u8], additional: usize) {
         let room = self.room_for_requests();
-        let (is_short, copies) = (self.lacks_room_for_requests(), self.with_copies(1));
+        let is_short = self.lacks_room_for_requests();
+        let copies = self.with_copies(1);
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
@@ -169,7 +170,8 @@ impl Core {
     }
 
     fn close_stalled_clients(&mut self) {
-        let (uploads, downloads) = (&self.sessions.uploads, &self.sessions.downloads);
+        let uploads = &self.sessions.uploads;
+        let downloads = &self.sessions.downloads;
         let is_in_the_way = |client: &Client| {
             let has_unread = client.out.len() > client.sent && client.flow.gives_replies();
             let has_room = matches!(client.upload(), Reservation::Admitted { .. });
@@ -296,7 +298,7 @@ fn copy_of(bytes: &[u8], capacity: usize) -> BytesMut {
 fn greed(client: &Client, now: Micros) -> u128 {
     let is_queued = client.out.is_empty()
         && [client.upload(), client.dropped.reservation].contains(&Reservation::Waiting);
-    let since = client.memory.since().filter(|_| !is_queued);
+    let since = if is_queued { None } else { client.memory.since() };
     let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
     client.memory.all_bytes() as u128 * u128::from(held_us + 1)
 }

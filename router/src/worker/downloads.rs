@@ -23,7 +23,8 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let (dropped, downloads) = (&mut client.dropped, &mut self.sessions.downloads);
+        let dropped = &mut client.dropped;
+        let downloads = &mut self.sessions.downloads;
         if dropped.gaps().front().is_some_and(|gap| gap.is_asked)
             || dropped.reservation == Reservation::Waiting
         {
@@ -44,7 +45,8 @@ impl Core {
         // The client's buffer may take twice its contents, and must not get the client closed.
         let round_bytes =
             ROUND_MAX_BYTES.min(usize::try_from(self.settings.client_memory / 4).unwrap_or(usize::MAX));
-        let (mut sum_bytes, mut next) = (0, client.queue.first());
+        let mut sum_bytes = 0;
+        let mut next = client.queue.first();
         for gap in client.dropped.gaps().iter().take_while(|gap| !gap.is_asked) {
             // The slots between the gaps must not hold these values back.
             while next != gap.seq && !client.queue.is_open(next) {
@@ -61,7 +63,8 @@ impl Core {
             if next != gap.seq || sum_bytes > 0 && sum_bytes + len_bytes > round_bytes {
                 break;
             }
-            (sum_bytes, next) = (sum_bytes + len_bytes, next.wrapping_add(1));
+            sum_bytes += len_bytes;
+            next = next.wrapping_add(1);
             if matches!(gap.lacks, Lacking::Some(_)) {
                 break;
             }
@@ -82,7 +85,9 @@ impl Core {
         };
         client.dropped.room_bytes = bytes;
         client.memory.note_progress(self.now);
-        let (mut left_bytes, mut asked, from) = (bytes, Vec::new(), client.from);
+        let mut left_bytes = bytes;
+        let mut asked = Vec::new();
+        let from = client.from;
         for gap in client.dropped.unasked() {
             gap.is_asked = true;
             asked.push((gap.lacks.clone(), left_bytes));
@@ -109,7 +114,9 @@ impl Core {
             match gap.lacks {
                 Lacking::Some(id) => self.sessions.finish_multiget(id),
                 Lacking::One { to, line, .. } => with_request(&line, 0, |request, quiet| {
-                    let (op, expect, note) = (request.op, request.expect, &[][..]);
+                    let op = request.op;
+                    let expect = request.expect;
+                    let note = &[][..];
                     let miss = request.nothing();
                     self.answer(
                         &ReplyTarget {

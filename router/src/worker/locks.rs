@@ -30,7 +30,8 @@ impl Core {
         };
         match client.lock {
             Some(held) if op == Op::Delete && held.key == key => {
-                (client.lock, client.unreleased_locks) = (None, 0);
+                client.lock = None;
+                client.unreleased_locks = 0;
                 if !self.common.has_seen_lock.load(Relaxed) {
                     self.common.has_seen_lock.store(true, Relaxed);
                 }

@@ -164,7 +164,7 @@ impl RequestSink for Core {
             ..PendingRequest::new(to, request.op, request.expect)
         };
         let is_sent = upstream.commit(asked, start, self.now);
-        let silent = self.serving.filter(|_| upstream.is_crowded());
+        let silent = if upstream.is_crowded() { self.serving } else { None };
         if !upstream.dirty {
             upstream.dirty = true;
             self.dirty_servers.push(server);
@@ -403,7 +403,8 @@ impl Core {
             .get(server)
             .filter(|upstream| !upstream.route_deletes || key.is_empty())
             .map(|upstream| Arc::clone(&upstream.destination));
-        if let Some(server) = server.filter(|_| error != UpstreamError::Circle)
+        if let Some(server) = server
+            && error != UpstreamError::Circle
             && Fate::at(&server, (op, key), error).deletes()
             && !self.spares_item(to, &server)
         {
@@ -501,7 +502,8 @@ impl Core {
     /// Delivers the replies in `input`. Returns the bytes consumed and the bytes still needed for the next
     /// reply, or `None` if the connection was closed. A panic affects only the recipient of that reply.
     fn deliver_replies(&mut self, id: ServerId, input: &[u8]) -> Option<(usize, usize)> {
-        let (mut used, mut to) = (0, ReplyTo::Discard);
+        let mut used = 0;
+        let mut to = ReplyTo::Discard;
         loop {
             let before = used;
             match self.contain(|core| core.deal_out_from(id, input, (&mut used, &mut to))) {
@@ -560,10 +562,11 @@ impl Core {
                         upstream.fail_refused(entry, kind);
                         upstream.one_reply_done()
                     } else if upstream.has_watched_keys() {
-                        let (values, keys) = (upstream.take_values(), upstream.take_watched());
+                        let values = upstream.take_values();
+                        let keys = upstream.take_watched();
                         if !given_up && !self.attempt_replied((id, entry.tag), reply, (&keys, &values)) {
                             let is_line = matches!(entry.tag.to, ReplyTo::Line { .. });
-                            let upstream = self.servers.get(id).filter(|_| !is_line);
+                            let upstream = if is_line { None } else { self.servers.get(id) };
                             let shown = upstream.and_then(|upstream| upstream.shown(entry.tag.expect, body));
                             let reply = shown.as_ref().map_or(reply, |(kind, body)| Parsed {
                                 kind: *kind,
@@ -658,8 +661,10 @@ impl Core {
     #[cold]
     fn deal_out_first_values(&mut self, server: ServerId, input: &[u8], to: &mut ReplyTo) -> Option<usize> {
         let upstream = self.servers.get_mut(server)?;
-        let (first, gets) = (upstream.split_reply(input)?, upstream.destination.get_errors);
-        if let (ReplyTo::Line { id, part }, false) = (first.tag.to, first.is_given_up)
+        let first = upstream.split_reply(input)?;
+        let gets = upstream.destination.get_errors;
+        if let ReplyTo::Line { id, part } = first.tag.to
+            && !first.is_given_up
             && let Some(retrieval) = self.sessions.multigets.get_mut(id)
         {
             let part = retrieval.split_part(part, first.keys);
@@ -699,7 +704,9 @@ impl Core {
     /// Ends a write of a key with a pending delete.
     #[cold]
     fn overwritten(&mut self, ticket: NonZeroU16, kind: Kind) {
-        if let Some(overwrite) = self.overwrites.end(ticket).filter(|_| kind == Kind::Stored) {
+        if let Some(overwrite) = self.overwrites.end(ticket)
+            && kind == Kind::Stored
+        {
             overwrite.stored(&self.shared.invalidations);
         }
     }
@@ -772,10 +779,8 @@ impl Core {
         // task may reply immediately.
         retrieval.wait_again();
         let keys: Vec<&[u8]> = missing.keys().collect();
-        let (to, is_part) = (
-            ReplyTo::Key { id, key },
-            retrieval.has_more_than(keys.len() + retrieval.hits),
-        );
+        let to = ReplyTo::Key { id, key };
+        let is_part = retrieval.has_more_than(keys.len() + retrieval.hits);
         let origin = self.origin(to).map(|origin| Origin { is_part, ..origin });
         if !self.is_held_back(&keys, origin, asked, to)
             && let Some(retrieval) = self.sessions.multigets.get_mut(id)
@@ -900,7 +905,8 @@ impl Core {
         let Some(retrieval) = self.sessions.multigets.get_mut(id) else {
             return;
         };
-        let (op, plain_keys) = (retrieval.op, retrieval.misses_of(part) as u64);
+        let op = retrieval.op;
+        let plain_keys = retrieval.misses_of(part) as u64;
         if plain_keys > 0 {
             self.sessions.counters.failures.add(error, plain_keys);
             if gets == FailureReply::Error {
@@ -940,7 +946,8 @@ impl Core {
                     self.calls.reply_to_task(id, place, kept);
                 }
                 Waiter::Task { id, place } => {
-                    let (error, gets) = (UpstreamError::NotSpooled, FailureReply::Error);
+                    let error = UpstreamError::NotSpooled;
+                    let gets = FailureReply::Error;
                     self.calls.reply_to_task(id, place, Reply::Failed { error, gets });
                 }
                 Waiter::Unsaved(id) => self.sessions.release(id, Hold::Unsaved),

@@ -89,9 +89,11 @@ impl Readers {
             self.rooms = vec![0; TRANSFERS_MAX * ROOM_BYTES];
         }
         let (rooms, _nothing) = self.rooms.as_chunks_mut::<ROOM_BYTES>();
-        let (mut round, mut transfers) = (Round::new(), ArrayVec::<_, TRANSFERS_MAX>::new());
+        let mut round = Round::new();
+        let mut transfers = ArrayVec::<_, TRANSFERS_MAX>::new();
         let clients = &core.sessions.clients;
-        let (mut free, mut left) = (rooms.iter_mut(), 0);
+        let mut free = rooms.iter_mut();
+        let mut left = 0;
         for place in 0..self.ready.len() {
             let index = self.ready[place];
             let client = clients.id_at(index).and_then(|id| clients.get(id));
@@ -163,7 +165,8 @@ impl Core {
         let Some(ring) = &mut self.ring else { return };
         let clients = &mut self.sessions.clients;
         for ids in dirty.chunks(TRANSFERS_MAX).filter(|ids| ids.len() > 1) {
-            let (mut round, mut transfers) = (Round::new(), ArrayVec::<_, TRANSFERS_MAX>::new());
+            let mut round = Round::new();
+            let mut transfers = ArrayVec::<_, TRANSFERS_MAX>::new();
             for &id in ids {
                 if let Some(transfer) = clients.get(id).and_then(writable) {
                     round.push(id);

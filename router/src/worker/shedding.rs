@@ -197,7 +197,9 @@ impl Core {
         request: &RequestRef<'_>,
         (to, quiet): (ReplyTo, bool),
     ) {
-        let (error, mut gets, mut deletes) = (UpstreamError::Late, FailureReply::Error, false);
+        let error = UpstreamError::Late;
+        let mut gets = FailureReply::Error;
+        let mut deletes = false;
         for (server, key) in way.places() {
             gets = request.op.failure_at(server);
             if Fate::at(server, (request.op, key), error).deletes() {
@@ -217,7 +219,8 @@ impl Core {
 
     /// Answers a write with an error that leaves its item alone.
     pub(super) fn refuse(&mut self, request: &RequestRef<'_>, (to, quiet): (ReplyTo, bool)) {
-        let (error, gets) = (UpstreamError::Shed, FailureReply::Error);
+        let error = UpstreamError::Shed;
+        let gets = FailureReply::Error;
         walk::begin(
             self,
             &fixed::route(Reply::Failed { error, gets }),
@@ -296,7 +299,8 @@ impl Core {
     pub(super) fn begin_clean_up(&mut self) {
         let is_due = self.common.writes.refused.has_any() && !host::without("RefusedWritesAreCleanedUp");
         if is_due && self.cleaner.is_none() {
-            let (route, serving) = (Rc::clone(&self.clean_up) as Handle, self.serving.take());
+            let route = Rc::clone(&self.clean_up) as Handle;
+            let serving = self.serving.take();
             let request = Rc::new(OwnedRequest::sample(Op::Get, b"any"));
             self.cleaner =
                 walk::begin_task(self, &route, Tried::default(), request, (ReplyTo::Discard, false));

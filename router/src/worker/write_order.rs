@@ -32,10 +32,12 @@ impl Core {
         request: &RequestRef<'_>,
         (mut to, quiet): (ReplyTo, bool),
     ) {
-        let mut awaited_by = Some(id).filter(|_| !quiet);
+        let mut awaited_by = if quiet { None } else { Some(id) };
         if let ReplyTo::Discard = to {
             let number = self.own_writes.last_unread.wrapping_add(1);
-            (self.own_writes.last_unread, to, awaited_by) = (number, ReplyTo::Unread { id, number }, None);
+            self.own_writes.last_unread = number;
+            to = ReplyTo::Unread { id, number };
+            awaited_by = None;
         }
         let bare = self.clean_up.bare(request.key);
         let arrival = Arrival {
@@ -108,7 +110,8 @@ impl Core {
     /// Keeps the clean-up of a refused write away from the value of this newer one.
     #[cold]
     fn replace_refused(&mut self, request: &RequestRef<'_>, to: ReplyTo) {
-        let (table, name) = (&self.common.writes.refused, self.clean_up.name_of(request));
+        let table = &self.common.writes.refused;
+        let name = self.clean_up.name_of(request);
         match request.op {
             // These replace the stale value, leave a pending delete, or are refused in their turn.
             Op::Set => {
@@ -161,11 +164,14 @@ impl Core {
         request: &RequestRef<'_>,
         whom: (ReplyTo, bool),
     ) {
-        let (mut timeout, mut longest, mut server) = (Duration::ZERO, Duration::ZERO, None);
+        let mut timeout = Duration::ZERO;
+        let mut longest = Duration::ZERO;
+        let mut server = None;
         if let Some(way) = way {
             let timeouts = way.servers().iter().map(|server| server.server_timeout);
             timeout = timeouts.max().unwrap_or_default();
-            (longest, server) = (timeout + HOLD_AFTER_TIMEOUT, self.first_server(&way));
+            longest = timeout + HOLD_AFTER_TIMEOUT;
+            server = self.first_server(&way);
             if way.servers().len() != 1 || self.common.writes.open.has_steps(ticket) {
                 timeout = longest;
             }
@@ -203,8 +209,13 @@ impl Core {
             return false;
         };
         own.is_held = false;
-        let (ticket, root) = (own.ticket, Rc::clone(&self.root));
-        let silent = client.filter(|_| matches!(whom.0, ReplyTo::Unread { .. }));
+        let ticket = own.ticket;
+        let root = Rc::clone(&self.root);
+        let silent = if matches!(whom.0, ReplyTo::Unread { .. }) {
+            client
+        } else {
+            None
+        };
         let serving = std::mem::replace(&mut self.serving, silent);
         match Ended::of(reply) {
             Ended::InTurn => self.send_write((client, ticket), &root, request, whom),
@@ -249,7 +260,9 @@ impl Core {
         let Some(own) = self.own_writes.remove(to) else {
             return;
         };
-        if let Some(refused) = own.replaces.filter(|_| kind == Kind::Stored) {
+        if let Some(refused) = own.replaces
+            && kind == Kind::Stored
+        {
             self.common.writes.refused.end(&refused);
         }
         self.common.writes.open.end(own.ticket, kind, self.now_us());

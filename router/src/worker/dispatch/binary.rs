@@ -44,10 +44,8 @@ impl Core {
             }
             // An open multiget already has its reply slot, so the client may fill it.
             if gets.is_none() {
-                let (expected, share_bytes) = (
-                    std::mem::take(&mut self.expected),
-                    self.sessions.meter.allowance().share_bytes(),
-                );
+                let expected = std::mem::take(&mut self.expected);
+                let share_bytes = self.sessions.meter.allowance().share_bytes();
                 let Some(client) = self.sessions.clients.get_mut(id) else {
                     break ReadOutcome::Closing;
                 };
@@ -263,7 +261,8 @@ impl Core {
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
-        let (from, seq) = (client.from, Some(client.queue.newest()));
+        let from = client.from;
+        let seq = Some(client.queue.newest());
         let may_wait = client.gets.begin_request(seq, &client.queue);
         let request = RequestRef::new(single, key, from);
         if !matches!(request.op, Op::Get | Op::Gets) {
@@ -340,7 +339,10 @@ fn quiet_get<'a>(request: &Request<'a>) -> Option<Get<'a>> {
     let Command::Get { key } = request.command else {
         return None;
     };
-    let keys = Keys::one(key).filter(|_| request.tag.is_quiet())?;
+    if !request.tag.is_quiet() {
+        return None;
+    }
+    let keys = Keys::one(key)?;
     Some(Get {
         with_cas: true,
         touch: None,

@@ -17,7 +17,8 @@ const LINE_MAX_BYTES: usize = 300;
 
 /// The deltas of the increments at the start of `input` that are like `first`, and their length in bytes.
 fn following(first: &Arith<'_>, input: &[u8]) -> (Vec<u64>, usize) {
-    let (mut deltas, mut used) = (Vec::new(), 0);
+    let mut deltas = Vec::new();
+    let mut used = 0;
     while deltas.len() + 1 < JOINED_MAX
         && let Some(end) = input[used..]
             .iter()
@@ -45,7 +46,8 @@ impl Core {
         let client = self.sessions.clients.get_mut(id)?;
         let delta = later.iter().copied().fold(first.delta, u64::wrapping_add);
         client.note_write(key, false);
-        let (from, count) = (client.from, later.len() as u64 + 1);
+        let from = client.from;
+        let count = later.len() as u64 + 1;
         let to = if first.noreply {
             ReplyTo::Discard
         } else {

@@ -206,7 +206,9 @@ impl Core {
             && let Some(reply) = self.refusal(id, single, key)
         {
             let is_silent = single.noreply() || single.quiet() && reply.is_miss();
-            if let Some(bytes) = reply.bytes().filter(|_| !is_silent) {
+            if let Some(bytes) = reply.bytes()
+                && !is_silent
+            {
                 self.sessions.answer_now(id, |out| out.extend_from_slice(bytes));
             }
             return;

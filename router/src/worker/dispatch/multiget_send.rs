@@ -98,7 +98,8 @@ fn ask_for_portion(core: &mut Core, client: ClientId, get: &Get<'_>, cost: usize
         return;
     };
     if let Some(retrieval) = core.sessions.multigets.get_mut(id) {
-        (retrieval.earlier, retrieval.touch) = (earlier, get.touch);
+        retrieval.earlier = earlier;
+        retrieval.touch = get.touch;
     }
     let keys_max = match earlier {
         _ if get.touch.is_some_and(expires_soon) => UNREPEATABLE_KEYS_MAX,
@@ -114,7 +115,9 @@ fn ask_for_portion(core: &mut Core, client: ClientId, get: &Get<'_>, cost: usize
             .get_mut(id)
             .zip(core.sessions.clients.get_mut(client))
     {
-        let (with_cas, touch, keys) = (get.with_cas, get.touch, keys.into());
+        let with_cas = get.with_cas;
+        let touch = get.touch;
+        let keys = keys.into();
         retrieval.continues = true;
         client.keep_rest(Rest {
             with_cas,
@@ -131,12 +134,12 @@ pub(crate) fn ask_again(core: &mut Core, id: MultigetId, len_bytes: usize, from:
     let Some(retrieval) = core.sessions.multigets.get_mut(id) else {
         return;
     };
-    let (op, touch, root) = (retrieval.op, retrieval.touch, Rc::clone(&core.root));
+    let op = retrieval.op;
+    let touch = retrieval.touch;
+    let root = Rc::clone(&core.root);
     for value in retrieval.reopen(len_bytes) {
-        let (with_cas, key) = (
-            matches!(op, Op::Gets | Op::Gats),
-            Key::new(&value.key).expect("a server has returned the key"),
-        );
+        let with_cas = matches!(op, Op::Gets | Op::Gats);
+        let key = Key::new(&value.key).expect("a server has returned the key");
         core.batch = Some(Batch {
             id,
             op,
@@ -175,7 +178,8 @@ pub(super) struct Opened {
 /// Creates an empty multi-get for a client and reserves its reply slot. Keys are added later.
 pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Option<Opened> {
     let session = core.sessions.clients.get_mut(client)?;
-    let (seq, from) = (session.queue.reserve_reply_slot(cost), session.from);
+    let seq = session.queue.reserve_reply_slot(cost);
+    let from = session.from;
     let may_wait = session.gets.begin_request(Some(seq), &session.queue);
     let retrieval = match core.sessions.spare_multigets.pop() {
         Some(mut retrieval) => {
@@ -311,7 +315,8 @@ impl Core {
         if watcher != Watcher::NONE {
             retrieval.watcher = watcher;
         }
-        let (value_bytes, window_bytes) = (upstream.window.value_bytes(), upstream.window.limit_bytes());
+        let value_bytes = upstream.window.value_bytes();
+        let window_bytes = upstream.window.limit_bytes();
         self.expected.len_bytes += value_bytes;
         self.expected.is_enough |= self.expected.len_bytes >= WINDOWS_MAX * window_bytes;
         // Other clients are served between the lines.

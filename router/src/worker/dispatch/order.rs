@@ -94,7 +94,10 @@ impl Core {
     ) -> Option<(Handle, Option<Rc<SharedGet>>)> {
         let waits =
             !host::without(Rule::WritesWaitForEarlierGets) && !host::without(Rule::WritesWaitAtTheRoot);
-        let client = self.sessions.clients.get(id).filter(|_| waits)?;
+        if !waits {
+            return None;
+        }
+        let client = self.sessions.clients.get(id)?;
         let last = client.gets.last_of(request.key, &client.queue)?;
         let is_plain = matches!(request.op, Op::Get | Op::Gets) && request.expect == ReplyFormat::Retrieval;
         let is_same =

@@ -59,7 +59,8 @@ impl Core {
     /// Sends the command to the servers and streams the replies to the client. A server that is missing from the
     /// stream is named in an error.
     pub(super) fn relay(&mut self, id: ClientId, admin: &Admin<'_>) {
-        let (mut seen, reach) = (ahash::AHashSet::new(), self.reach(id));
+        let mut seen = ahash::AHashSet::new();
+        let reach = self.reach(id);
         let upstreams = self.servers.iter().map(|(_, upstream)| upstream);
         let (servers, down): (Vec<Arc<Server>>, Vec<_>) = upstreams
             .filter(|upstream| {
@@ -88,7 +89,8 @@ impl Core {
         }
         let mut line = BytesMut::new();
         encode::request::admin(&mut line, admin);
-        let (line, tls) = (line.freeze(), self.settings.tls.clone());
+        let line = line.freeze();
+        let tls = self.settings.tls.clone();
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
         client.begin_relay(Relay {
             chunks: received,
@@ -152,7 +154,8 @@ async fn dump(
 
 /// Says `OK` when all servers watch, so that the client sees each later event. A slow server joins when it answers.
 async fn watch(servers: &[Target], tls: &Tls, line: &[u8], chunks: &mpsc::Sender<Bytes>) {
-    let (answered, told) = (Barrier::new(servers.len() + 1), Barrier::new(servers.len() + 1));
+    let answered = Barrier::new(servers.len() + 1);
+    let told = Barrier::new(servers.len() + 1);
     let watched = servers.iter().map(|target| async {
         // A watched server may be silent for hours.
         let mut begun = pin!(begin(target, tls, line, Duration::MAX));

@@ -110,7 +110,8 @@ impl Core {
         match str::from_utf8(args).ok()?.split_once(' ')? {
             ("from", run) if run.len() <= RUN_MAX_BYTES => {
                 let sender = client.sender.get_or_insert_default();
-                (sender.run, sender.routers_met) = (run.to_owned(), None);
+                sender.run = run.to_owned();
+                sender.routers_met = None;
                 self.check_sender(id);
                 return Some(format!("ROUTER {}\r\n", self.shared.invalidations.run_id()).into_bytes());
             }

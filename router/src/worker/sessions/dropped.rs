@@ -95,7 +95,8 @@ impl Dropped {
         let Ok(len) = u16::try_from(bytes.len()) else {
             return;
         };
-        let ([a, b, c, d], [e, f]) = (seq.to_le_bytes(), len.to_le_bytes());
+        let [a, b, c, d] = seq.to_le_bytes();
+        let [e, f] = len.to_le_bytes();
         self.journal
             .extend_from_slice(&[a, b, c, d, u8::from(kind == Noted::Read), e, f]);
         self.journal.extend_from_slice(bytes);
@@ -197,7 +198,8 @@ mod tests {
 
     #[test]
     fn a_write_counts_for_the_requests_before_it() {
-        let (mut dropped, queue) = (Dropped::default(), ReplyQueue::default());
+        let mut dropped = Dropped::default();
+        let queue = ReplyQueue::default();
         dropped.note_read(3, b"mg a v\r\n", &queue);
         dropped.note_write(3, b"a", &queue);
         assert_eq!(

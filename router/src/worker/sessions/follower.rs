@@ -179,7 +179,8 @@ impl Follower {
 
     #[inline(never)]
     fn other_request(&mut self, request: &KeyRequest<'_>, key: &[u8], now: Micros) -> Option<Followed> {
-        let (at, sample) = (self.tick(now), &self.log()?.sample);
+        let at = self.tick(now);
+        let sample = &self.log()?.sample;
         let (mode, exptime) = match request {
             KeyRequest::Store(store) => match store.verb {
                 StoreVerb::Set => (SetMode::Set, Some(store.exptime)),
@@ -209,7 +210,8 @@ impl Follower {
         let (Some(exptime), Some(MissLog { sample, .. })) = (exptime, self.log()) else {
             return followed;
         };
-        let (hash, note) = (KeyHash::of(key), stored(exptime, at));
+        let hash = KeyHash::of(key);
+        let note = stored(exptime, at);
         let old = || sample.read(hash).filter(|old| old.has_item(at));
         match mode {
             SetMode::Add if old().is_some() && !request.noreply() => return Some(Followed::Add(hash, note)),
@@ -248,7 +250,8 @@ impl Follower {
         }
         if at > self.credited {
             let earned = (at.0 - self.credited.0).saturating_mul(ALL_PER_TICK);
-            (self.credit, self.credited) = (self.credit.saturating_add(earned).min(ALL_BURST), at);
+            self.credit = self.credit.saturating_add(earned).min(ALL_BURST);
+            self.credited = at;
         }
         let misses = self.counters.get_misses.get();
         self.quiet_gets = match std::mem::replace(&mut self.misses, misses) == misses {
@@ -267,9 +270,11 @@ impl Follower {
             }
             None => (part * EVERY, part * HASH_EVERY),
         };
-        (self.every, self.stride) = (every, (every >> sample.level()).max(hash_every));
+        self.every = every;
+        self.stride = (every >> sample.level()).max(hash_every);
         self.until_next = ((self.random >> 16) * (2 * self.stride - 1)) >> 16;
-        let (weight, note) = (weight?, sample.read(hash));
+        let weight = weight?;
+        let note = sample.read(hash);
         Some(Followed::Get(Get {
             hash,
             at,
@@ -307,11 +312,10 @@ impl Follower {
 
     /// Returns a function that notes a client's `flush_all`, once the servers have accepted it.
     pub(crate) fn flush(&mut self, delay: Option<Exptime>, now: Micros) -> Box<dyn Fn()> {
-        let (now, delay) = (self.tick(now), delay.filter(|delay| delay.0 > 0));
-        let (registry, due) = (
-            Arc::clone(&self.registry),
-            delay.map_or(now, |delay| expiry(delay, now)),
-        );
+        let now = self.tick(now);
+        let delay = delay.filter(|delay| delay.0 > 0);
+        let registry = Arc::clone(&self.registry);
+        let due = delay.map_or(now, |delay| expiry(delay, now));
         Box::new(move || registry.misses.get().into_iter().for_each(|log| log.flush(due)))
     }
 }

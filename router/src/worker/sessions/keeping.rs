@@ -156,7 +156,9 @@ impl Sessions {
         let Some(retrieval) = self.multigets.get_mut(id) else {
             return;
         };
-        let (client_id, before, lacked) = (client.id, retrieval.len_bytes(), retrieval.dropped_keys());
+        let client_id = client.id;
+        let before = retrieval.len_bytes();
+        let lacked = retrieval.dropped_keys();
         let may_drop = |key: &[u8]| !client.dropped.is_written_after(seq, key);
         take(
             retrieval,
@@ -165,7 +167,8 @@ impl Sessions {
                 may_drop: &may_drop,
             },
         );
-        let (kept_bytes, dropped) = (retrieval.len_bytes() - before, retrieval.dropped_keys() - lacked);
+        let kept_bytes = retrieval.len_bytes() - before;
+        let dropped = retrieval.dropped_keys() - lacked;
         let Some(client) = self.clients.get_mut(client_id) else {
             return;
         };

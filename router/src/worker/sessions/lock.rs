@@ -47,7 +47,8 @@ impl Lock {
         let is_stalled =
             |asked: Micros| asked.after(STALL_MIN) <= now && asked < self.since.after(LOCK_HOLD_MAX);
         if self.asked.is_some_and(is_stalled) {
-            (self.since, self.has_stalled) = (now, true);
+            self.since = now;
+            self.has_stalled = true;
         }
         self
     }

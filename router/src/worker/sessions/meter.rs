@@ -226,10 +226,8 @@ mod tests {
 
     #[test]
     fn only_a_client_that_could_read_and_does_not_is_without_progress() {
-        let (mut meter, mut booking) = (
-            Meter::new(1 << 20, Arc::default(), Arc::default()),
-            Booking::default(),
-        );
+        let mut meter = Meter::new(1 << 20, Arc::default(), Arc::default());
+        let mut booking = Booking::default();
         meter.book(&mut booking, USAGE, Micros(1));
         booking.note_transfer(PROGRESS_BYTES - 1, Micros(2));
         meter.book(&mut booking, USAGE, Micros(2));

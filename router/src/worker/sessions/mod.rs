@@ -558,7 +558,8 @@ impl Sessions {
                 .filter(|client| !client.hung_up && !retrieval.failed())
             {
                 Some(client) => {
-                    let (seq, is_next) = (retrieval.seq, client.queue.first() == retrieval.seq);
+                    let seq = retrieval.seq;
+                    let is_next = client.queue.first() == retrieval.seq;
                     retrieval.end_round(is_next, |ready| write_values(&mut client.out, ready));
                     let len_bytes = retrieval.len_bytes();
                     client.memory.gather(&mut retrieval.gathered, len_bytes);

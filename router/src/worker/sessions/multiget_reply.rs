@@ -265,7 +265,9 @@ impl Multiget {
         let (Some(first), Some(last)) = (values.first(), values.last()) else {
             return;
         };
-        let (base, start, end) = (self.data.len(), first.start as usize, last.end as usize);
+        let base = self.data.len();
+        let start = first.start as usize;
+        let end = last.end as usize;
         let Part { keys, calls } = &self.parts[part as usize];
         if calls.is_empty() && end - start <= room.len_bytes {
             // Fast path: all values are kept, so one copy is enough.
@@ -300,7 +302,8 @@ impl Multiget {
             .flatten()
             .filter(is_repeatable)
         {
-            let (key, len_bytes) = (key.into(), block.len());
+            let key = key.into();
+            let len_bytes = block.len();
             return self.dropped.push(DroppedValue {
                 number,
                 key,
@@ -338,7 +341,9 @@ impl Multiget {
             sum - value.len_bytes < len_bytes
         };
         let count = self.dropped.iter().take_while(is_meant).count();
-        (self.waiting, self.open, self.parts_used) = (self.waiting + count, true, 0);
+        self.waiting += count;
+        self.open = true;
+        self.parts_used = 0;
         self.dropped.drain(..count).collect()
     }
 
@@ -473,7 +478,9 @@ impl Multiget {
     /// waits.
     pub(crate) fn missed(&mut self, part: u32) {
         let Part { keys, calls } = &self.parts[part as usize];
-        self.unanswered.extend(keys.iter().filter(|_| calls.is_empty()));
+        if calls.is_empty() {
+            self.unanswered.extend(keys.iter());
+        }
         self.waiting -= self.misses_of(part);
     }
 
@@ -704,7 +711,8 @@ mod tests {
     #[test]
     fn the_first_hits_leave_early_and_none_overtakes_an_open_key() {
         let block = |key: u32| format!("VALUE {key} 0 0\r\n\r\n");
-        let (mut retrieval, mut out) = (Multiget::new(Id::dangling(), 0, Op::Get), Vec::new());
+        let mut retrieval = Multiget::new(Id::dangling(), 0, Op::Get);
+        let mut out = Vec::new();
         (0..5).for_each(|_| _ = retrieval.key());
         retrieval.close();
         let mut left = Vec::new();

@@ -92,7 +92,8 @@ mod tests {
     fn clients_wait_in_order_and_one_goes_however_much_it_needs() {
         let mut clients: Arena<(), ClientTag> = Arena::new();
         let ids = [(); 4].map(|()| clients.insert_with(|_| ()));
-        let (mut line, room) = (Reservations::default(), Some(100));
+        let mut line = Reservations::default();
+        let room = Some(100);
         let huge = line.reserve(ids[0], 500, room);
         assert_eq!(huge, Reservation::Admitted { bytes: 500 });
         for (id, bytes) in ids[1..].iter().zip([60, 60, 10]) {

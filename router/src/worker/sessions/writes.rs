@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn a_key_is_written_until_its_last_write_has_ended_and_a_flush_writes_all() {
-        let (key, every_key) = (Bytes::from_static(b"key"), Bytes::new());
+        let key = Bytes::from_static(b"key");
+        let every_key = Bytes::new();
         let mut writes = Writes::default();
         writes.begin(&key, 1);
         writes.begin(&key, 1);

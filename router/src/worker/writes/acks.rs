@@ -71,7 +71,8 @@ impl AckQueue {
 #[cfg(test)]
 impl AckQueue {
     fn witness(&self, waiter: Waiter) -> Arc<Waiter> {
-        let (witness, mut given) = (Arc::new(waiter), self.given.lock());
+        let witness = Arc::new(waiter);
+        let mut given = self.given.lock();
         given.retain(|witness| witness.strong_count() > 0);
         given.push(Arc::downgrade(&witness));
         witness

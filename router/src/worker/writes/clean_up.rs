@@ -153,7 +153,8 @@ impl CleanUp {
 
     /// See [`Refused::name`]. It keeps a routing prefix only if that leads to other servers than the default route.
     pub(crate) fn name_of<'r>(&self, request: &RequestRef<'r>) -> Cow<'r, [u8]> {
-        let (bare, apart) = (self.bare(request.key), request.routing_prefix());
+        let bare = self.bare(request.key);
+        let apart = request.routing_prefix();
         if bare.len() == request.key.len() && apart.is_empty() {
             return bare.into();
         }
@@ -212,7 +213,8 @@ impl CleanUp {
 
     /// Checks the next keys. Returns how long to rest.
     async fn run_batch(&self, cx: &TaskContext) -> Duration {
-        let (table, is_stopping) = (&self.writes.refused, self.ends_at.get().is_some());
+        let table = &self.writes.refused;
+        let is_stopping = self.ends_at.get().is_some();
         let now_us = clock::micros();
         let is_open = self.shared.gate.is_open() && !has_lacked_lease(&self.shared.invalidations, now_us);
         if (self.ends_at.get()).is_some_and(|end| end <= cx.now() || !is_open) {
@@ -237,7 +239,8 @@ impl CleanUp {
             }
             !way.servers().is_empty()
         });
-        let (began, first) = (cx.now(), Cell::new(None));
+        let began = cx.now();
+        let first = Cell::new(None);
         let passed = |since: Micros| Duration::from_micros(cx.now().0 - since.0);
         let check = async |refused| {
             let found = self.read(refused, cx).await;
@@ -245,8 +248,10 @@ impl CleanUp {
             found
         };
         let found = join_all(batch.iter().map(|refused| Box::pin(check(refused))).collect()).await;
-        let (last, read_at) = (passed(began), cx.now());
-        let (first, mut pace) = (first.get().unwrap_or(last), self.pace.get());
+        let last = passed(began);
+        let read_at = cx.now();
+        let first = first.get().unwrap_or(last);
+        let mut pace = self.pace.get();
         let has_competed = batch.iter().any(is_crowded);
         if has_competed {
             pace.quickest = first;
@@ -287,16 +292,16 @@ impl CleanUp {
             write.read_item()
         };
         let reply = self.ask(refused.digest.and(read)?, cx).await;
-        match write.get().filter(|_| reply.kind() == Kind::UnknownCommand) {
+        match write.get() {
             // A server without meta commands does not say how long the item lives.
-            Some(get) => Some((
+            Some(get) if reply.kind() == Kind::UnknownCommand => Some((
                 CopiedItem {
                     ttl: Some(0),
                     ..self.ask(get, cx).await.item()?
                 },
                 None,
             )),
-            None => Some((reply.item()?, reply.meta_flag(b'c').filter(|cas| *cas != 0))),
+            _ => Some((reply.item()?, reply.meta_flag(b'c').filter(|cas| *cas != 0))),
         }
     }
 
@@ -331,7 +336,8 @@ impl CleanUp {
 
     /// Ends the check of a key. A miss needs a delete too, because another replica or route may have an item.
     async fn end(&self, refused: &Refused, found: Option<Found>, cx: &TaskContext) {
-        let (table, counters) = (&self.writes.refused, &cx.worker().counters);
+        let table = &self.writes.refused;
+        let counters = &cx.worker().counters;
         counters.refused_checked.add(1);
         let mut has_failed = false;
         if !self.is_forgotten(refused) && !found.as_ref().is_some_and(|(item, _)| refused.spares(item)) {

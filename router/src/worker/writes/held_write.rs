@@ -59,7 +59,8 @@ pub(crate) struct HeldWrite {
 impl HeldWrite {
     /// Returns false at the deadline.
     async fn await_turn(&self, cx: &TaskContext) -> bool {
-        let (arrived, mut timer) = (cx.now(), None);
+        let arrived = cx.now();
+        let mut timer = None;
         std::future::poll_fn(|_| {
             let Some(replied_at_us) = self.writes.open.waits(self.ticket, cx.remote_waker()) else {
                 return Poll::Ready(true);

@@ -144,7 +144,8 @@ impl Slot {
         if self.writes[place].stage == Stage::Waiting && self.obstacles_of(place).next().is_none() {
             self.waiting -= 1;
             let write = &mut self.writes[place];
-            (write.stage, write.began_us) = (Stage::Sent, now_us);
+            write.stage = Stage::Sent;
+            write.began_us = now_us;
             if let Some(waker) = write.delay.as_mut().and_then(|delay| delay.waker.take()) {
                 waker.wake();
             }
@@ -207,7 +208,8 @@ impl OpenWrites {
         let stage = if waits { Stage::Waiting } else { Stage::Sent };
         slot.waiting += u32::from(waits);
         slot.last_number += 1;
-        let (key, number) = (arrival.key, slot.last_number);
+        let key = arrival.key;
+        let number = slot.last_number;
         slot.writes.push_back(Write {
             arrival,
             prefix,
@@ -244,7 +246,8 @@ impl OpenWrites {
         if slot.waiting > 0 {
             slot.release_all(ticket.key, now_us, |delay| {
                 if reply != Kind::ServerError {
-                    (delay.usual_us, delay.replied_at_us) = (delay.usual_us.max(took_us), now_us);
+                    delay.usual_us = delay.usual_us.max(took_us);
+                    delay.replied_at_us = now_us;
                 }
             });
         } else if slot.writes.is_empty() && slot.writes.capacity() > WRITES_KEPT {
@@ -262,7 +265,8 @@ impl OpenWrites {
         self.with(ticket, |slot, place| {
             let write = &mut slot.writes[place];
             if write.stage == Stage::Sent {
-                (write.stage, write.arrival.routes) = (stage, routes);
+                write.stage = stage;
+                write.arrival.routes = routes;
             } else if write.stage == Stage::InSteps {
                 write.stage = stage;
             }
@@ -375,7 +379,8 @@ mod tests {
     impl Table {
         /// A write of the key 7.
         fn arrival(&self, op: Op, worker: usize, at_ms: u64) -> Arrival {
-            let (sender, routes) = ((worker, ClientId::dangling()), ConfigId::of(&self.configs[0]));
+            let sender = (worker, ClientId::dangling());
+            let routes = ConfigId::of(&self.configs[0]);
             Arrival {
                 key: 7,
                 op,

@@ -169,12 +169,14 @@ impl RefusedWrites {
     pub(crate) fn add(&self, mut refused: Refused) -> bool {
         self.change(|Table { by_key, line, count }| {
             *count += 1;
-            (refused.number, refused.place) = (*count, Some(*count));
+            refused.number = *count;
+            refused.place = Some(*count);
             let is_full = by_key.len() >= KEYS_MAX;
             match by_key.entry(refused.name.clone()) {
                 Entry::Vacant(_) if is_full => return false,
                 Entry::Occupied(mut earlier) if earlier.get().place.is_some() => {
-                    (refused.since_us, refused.place) = (earlier.get().since_us, earlier.get().place);
+                    refused.since_us = earlier.get().since_us;
+                    refused.place = earlier.get().place;
                     earlier.insert(refused);
                 }
                 entry => {
@@ -303,7 +305,8 @@ mod tests {
 
     #[test]
     fn a_full_table_takes_only_the_keys_that_it_has() {
-        let (table, write) = (RefusedWrites::default(), refused("delete k~"));
+        let table = RefusedWrites::default();
+        let write = refused("delete k~");
         let add = |number: usize| {
             let name = number.to_string().into();
             table.add(Refused {

@@ -72,14 +72,18 @@ impl ShedGets {
             let until_us = now_us + LASTS_US;
             let is_beside = slot.hash == hash && until_us < slot.until_us + SIDE_BY_SIDE_US;
             let count = if is_beside { slot.count + 1 } else { 1 };
-            (slot.hash, slot.until_us, slot.count) = (hash, until_us, count.min(SIDE_BY_SIDE_MAX));
+            slot.hash = hash;
+            slot.until_us = until_us;
+            slot.count = count.min(SIDE_BY_SIDE_MAX);
         }
     }
 
     /// Whether a store follows a shed get. Each get counts for at most one store.
     pub(crate) fn take(&self, from: u64, key: &[u8], now_us: u64) -> bool {
-        let is_overloaded = self.is_overloaded(now_us);
-        let Some(slots) = self.slots.get().filter(|_| is_overloaded) else {
+        if !self.is_overloaded(now_us) {
+            return false;
+        }
+        let Some(slots) = self.slots.get() else {
             return false;
         };
         let (mut slot, hash) = locate(slots, from, key);
@@ -105,7 +109,8 @@ mod tests {
 
     #[test]
     fn gets_that_are_shed_one_after_the_other_do_not_add_up() {
-        let (shed, end) = (ShedGets::default(), 4 * SIDE_BY_SIDE_US);
+        let shed = ShedGets::default();
+        let end = 4 * SIDE_BY_SIDE_US;
         shed.note_overload(0);
         (0..=4).for_each(|number| shed.note(7, b"k", number * SIDE_BY_SIDE_US));
         assert_eq!([(); 2].map(|()| shed.take(7, b"k", end)), [true, false]);

@@ -120,7 +120,8 @@ pub(crate) fn item(out: &mut Vec<u8>, tag: Tag, key: &[u8], hit: &[u8]) {
             data,
         }) => encode::value(out, tag, cas.unwrap_or(0), flags, key, data),
         Some(Response::Meta(reply)) => {
-            let (cas, flags) = (flag(&reply, b'c'), flag(&reply, b'f'));
+            let cas = flag(&reply, b'c');
+            let flags = flag(&reply, b'f');
             let data = reply.data.unwrap_or_default();
             encode::value(out, tag, cas.unwrap_or(0), flags.unwrap_or(0), key, data);
         }
