@@ -36,7 +36,8 @@ impl FailoverMark {
         let mut state = ledger.state.lock();
         state.standing.as_ref()?;
         let number = state.number(&Address::written(ADDRESS));
-        let (ledger, gate) = (Arc::clone(ledger), Arc::clone(&state.accounts[number].gate));
+        let ledger = Arc::clone(ledger);
+        let gate = Arc::clone(&state.accounts[number].gate);
         Some(Self { ledger, gate })
     }
 
@@ -69,7 +70,8 @@ impl FailoverMark {
 
     /// Sets the mark, and finishes `ack` when all routers know it. The key to be written must be recorded already.
     pub fn set(&self, ack: Ack) {
-        let (mut state, account) = (self.ledger.state.lock(), self.gate.number);
+        let mut state = self.ledger.state.lock();
+        let account = self.gate.number;
         let standing = state.accounts[account]
             .backlog
             .iter()

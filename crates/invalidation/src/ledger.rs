@@ -228,7 +228,8 @@ impl Ledger {
 
     fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Self>, SpoolError> {
         let mut ledger = Self::new(config.limits, config.folder.is_some());
-        (ledger.own_keys, ledger.tls) = (config.own_keys, config.tls);
+        ledger.own_keys = config.own_keys;
+        ledger.tls = config.tls;
         if let Some(directory) = &config.folder {
             let (mut storage, unassigned) = Storage::open(
                 config.disk.files(),
@@ -241,7 +242,12 @@ impl Ledger {
             }
             ledger.lists_folder.clone_from(directory);
             ledger.router_id.clone_from(&storage.router_id);
-            ledger.boot_id = host::internal::boot_id().filter(|_| config.sync == SyncPolicy::Off);
+            let boot_id = host::internal::boot_id();
+            ledger.boot_id = if config.sync == SyncPolicy::Off {
+                boot_id
+            } else {
+                None
+            };
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
         }
@@ -261,7 +267,9 @@ impl Ledger {
 
     fn new(mut limits: BacklogConfig, durable: bool) -> Self {
         // Disable stale flags without a state directory, because they need a router id that survives a restart.
-        limits.lease = limits.lease.filter(|_| durable);
+        if !durable {
+            limits.lease = None;
+        }
         let survives = durable || limits.marks == Some(Marks::Durable);
         let mut state = LedgerState::new(
             limits.limit_bytes,
@@ -340,7 +348,7 @@ impl Ledger {
                     account.backlog.iter().for_each(|(_, key)| gaps.add(key));
                 }
             }
-            let lease = self.limits.lease.filter(|_| has_copies);
+            let lease = if has_copies { self.limits.lease } else { None };
             if lease.is_some() != account.flagged.is_some() {
                 account.flagged = lease.map(|_| Flagged::default());
                 // A replica that was already in use stays readable for one lease, until the first poll of its
@@ -350,10 +358,13 @@ impl Ledger {
                 account.gate.readable_until.store(until, Ordering::Release);
             }
         }
-        if let Some(standing) = state.standing.as_mut().filter(|_| is_first) {
+        if let Some(standing) = state.standing.as_mut()
+            && is_first
+        {
             // End the read lease until these servers were polled, because other routers may have announced
             // pending deletes there.
-            (standing.reads_until, standing.polled_until) = (None, None);
+            standing.reads_until = None;
+            standing.polled_until = None;
             state.check_lease(clock::now());
         }
         state.pair_twins();
@@ -389,7 +400,8 @@ impl Ledger {
                     .flat_map(|pool| &pool.servers);
                 servers.find(|server| server.name == name || server.address.to_string() == name)
             });
-            let (server, deletes) = (recovered.server.replace('\0', "/"), recovered.enqueued.len());
+            let server = recovered.server.replace('\0', "/");
+            let deletes = recovered.enqueued.len();
             let Some(found) = found else {
                 if deletes > 0 || recovered.damaged {
                     warn!(
@@ -514,7 +526,8 @@ impl Ledger {
 
     /// Like [`Self::miss`], and finishes `ack` when the pending delete is saved and known to the other routers.
     pub fn enqueue(&self, server: &ServerBacklog, key: &[u8], ack: Ack) {
-        let (mut state, account) = (self.state.lock(), server.number);
+        let mut state = self.state.lock();
+        let account = server.number;
         let sequence = state.add(account, key);
         state.wait(
             ack,
@@ -544,7 +557,8 @@ impl Ledger {
     /// Finishes `ack` when a server's current pending deletes are known to the other routers, and saved if the disk
     /// allows it.
     pub fn when_kept_for(&self, server: &ServerBacklog, entries: Entries, ack: Ack) {
-        let (mut state, account) = (self.state.lock(), server.number);
+        let mut state = self.state.lock();
+        let account = server.number;
         let sequence = match entries {
             Entries::LateWrites => 0,
             Entries::All => state.accounts[account].backlog.last(),
@@ -587,7 +601,8 @@ impl Ledger {
     /// Blocks all reads if the poll for other routers' pending deletes is overdue, for example after a process
     /// pause. Returns how soon a worker must call this again.
     pub fn check_lease(&self) -> Duration {
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         state.check_lease(now);
         let left = |standing: &Standing| {
             standing
@@ -616,15 +631,18 @@ impl Ledger {
         let number = state.number(&server.address);
         let account = &mut state.accounts[number];
         let is_clean = account.is_clean();
-        let gaps = account.gaps.as_mut().filter(|_| is_clean);
-        gaps.map(std::mem::take).unwrap_or_default()
+        match &mut account.gaps {
+            Some(gaps) if is_clean => std::mem::take(gaps),
+            _ => Gaps::default(),
+        }
     }
 
     /// Blocks reads of the keys that the server no longer owns, until the result is dropped. The block is
     /// neither saved nor sent to other routers.
     pub fn hold(self: &Arc<Self>, server: &Address, rings: Arc<dyn Rings>) -> Hold {
         let mut state = self.state.lock();
-        let (account, id) = (state.number(server), state.new_id());
+        let account = state.number(server);
+        let id = state.new_id();
         state.accounts[account].holds.insert(id, rings);
         state.refresh(account);
         let ledger = Arc::clone(self);
@@ -658,7 +676,8 @@ impl Ledger {
             foreign.done.upto = foreign.notice.upto;
             foreign.done.ids.extend(foreign.notice.matching.keys());
         }
-        let (upto, ids) = (account.backlog.last(), account.key_sets.keys().copied().collect());
+        let upto = account.backlog.last();
+        let ids = account.key_sets.keys().copied().collect();
         state.remove(number, &Report { upto, ids });
         state.save_doubts();
         state.refresh(number);
@@ -667,7 +686,8 @@ impl Ledger {
     /// Drops everything that any router has for a server, on an operator's order. Returns the number of this
     /// router's pending deletes.
     pub fn discard(&self, server: &ServerBacklog) -> u64 {
-        let (mut state, number) = (self.state.lock(), server.number);
+        let mut state = self.state.lock();
+        let number = server.number;
         let account = &mut state.accounts[number];
         for foreign in account.foreign.values_mut() {
             foreign.notice.whole = false;
@@ -777,7 +797,8 @@ impl Ledger {
         &self,
         servers: impl Iterator<Item = (&'s str, &'s Arc<Server>)>,
     ) -> Vec<PendingStatus> {
-        let (state, now) = (self.state.lock(), clock::now());
+        let state = self.state.lock();
+        let now = clock::now();
         let known = state.known(now);
         let status = |(pool, server): (&str, &Arc<Server>)| {
             let account = state.find(&server.address)?;

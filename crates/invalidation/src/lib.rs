@@ -82,7 +82,8 @@ pub mod internal {
     pub fn stays_closed(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
         let state = ledger.state.lock();
         let mut others = state.accounts[server.number].foreign.values();
-        (state.standing.as_ref()).is_some_and(|it| it.lacks_a_router) && others.any(|it| it.notice.whole)
+        (state.standing.as_ref()).is_some_and(|standing| standing.lacks_a_router)
+            && others.any(|other| other.notice.whole)
     }
 
     pub fn set_majority(ledger: &crate::Ledger, majority: Majority) {

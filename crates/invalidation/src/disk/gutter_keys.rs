@@ -143,10 +143,11 @@ impl GutterKeys {
                 });
             }
         }
-        let file = self
-            .file
-            .as_ref()
-            .filter(|_| !entry.is_saved || entry.waiting > 0);
+        let file = if !entry.is_saved || entry.waiting > 0 {
+            self.file.as_ref()
+        } else {
+            None
+        };
         let saving = file.map(|file| {
             entry.waiting += 1;
             let saving = Arc::new(OnceLock::new());

@@ -69,7 +69,9 @@ impl KeyFile {
         survives: Survives,
         disk: &Disk,
     ) -> io::Result<(Self, Keys)> {
-        let (directory, name, own) = (directory.to_owned(), name.to_owned(), disk.clone());
+        let directory = directory.to_owned();
+        let name = name.to_owned();
+        let own = disk.clone();
         disk.run(move |files| Self::load(&directory, &name, survives, own, files))
             .await
     }
@@ -140,7 +142,8 @@ impl KeyFile {
         }
         inserted(key).write(&mut unwritten.records);
         if host::without(host::Rule::OneThreadWritesFiles) {
-            let (records, Place { path, survives, .. }) = (mem::take(&mut unwritten.records), &*self.place);
+            let records = mem::take(&mut unwritten.records);
+            let Place { path, survives, .. } = &*self.place;
             return saved(self.disk.files().append(path, &records, *survives).is_ok());
         }
         unwritten.waiters.push(Box::new(saved));
@@ -166,7 +169,8 @@ impl KeyFile {
 
     /// Appends buffered changes of the key set to its file, until the future is dropped.
     pub async fn run(&self) -> std::convert::Infallible {
-        let (mut length, mut compacted) = (self.opened_bytes, self.opened_bytes);
+        let mut length = self.opened_bytes;
+        let mut compacted = self.opened_bytes;
         let mut has_failed = false;
         loop {
             self.changed.notified().await;
@@ -179,7 +183,9 @@ impl KeyFile {
             let place = Arc::clone(&self.place);
             let append = move |files: &dyn Files| files.append(&place.path, &records, place.survives);
             let written = self.disk.run(append).await;
-            if let (Err(error), false) = (&written, has_failed) {
+            if let Err(error) = &written
+                && !has_failed
+            {
                 error!(path = %self.place.path.display(), %error, "cannot write to the --state directory");
             }
             has_failed = written.is_err();
@@ -247,7 +253,8 @@ impl Place {
     }
 
     fn read(&self, mut bytes: &[u8]) -> Keys {
-        let (mut keys, path) = (Keys::new(), self.path.display());
+        let mut keys = Keys::new();
+        let path = self.path.display();
         loop {
             match record::next(bytes) {
                 Next::End => return keys,

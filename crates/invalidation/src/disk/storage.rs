@@ -192,12 +192,17 @@ impl Written {
             state.refuse(self.number, None);
             state.journal.has_doubts = true;
         }
-        if let Some(position) = self.position.filter(|it| *it > state.journal.position.saved) {
+        if let Some(position) = self
+            .position
+            .filter(|position| *position > state.journal.position.saved)
+        {
             state.journal.position.saved = position;
             state.wakers.statement_changed();
         }
         let journal = &mut state.journal;
-        (journal.written, journal.disk_bytes, journal.error) = (self.number, self.disk_bytes, self.error);
+        journal.written = self.number;
+        journal.disk_bytes = self.disk_bytes;
+        journal.error = self.error;
         state.release();
     }
 }
@@ -280,7 +285,8 @@ impl Storage {
                 .into_iter()
                 .map(|(account, part)| (account, part.added));
             written.failed = failed.collect();
-            (written.lacks_doubts, written.error) = (batch.doubts.is_some(), Some(error.to_string()));
+            written.lacks_doubts = batch.doubts.is_some();
+            written.error = Some(error.to_string());
             return written;
         }
         for (account, part) in batch.parts {
@@ -316,9 +322,11 @@ impl Storage {
             written.error = saved.err().map(|error| error.to_string());
         }
         written.lacks_doubts = batch.doubts.is_some() && written.error.is_some();
-        for directory in batch.converted.iter().filter(|_| written.error.is_none()) {
-            if let Err(error) = files.remove_folder(directory) {
-                warn!(path = %directory.display(), %error, "cannot remove old files from the --state directory");
+        if written.error.is_none() {
+            for directory in &batch.converted {
+                if let Err(error) = files.remove_folder(directory) {
+                    warn!(path = %directory.display(), %error, "cannot remove old files from the --state directory");
+                }
             }
         }
         for former in &batch.forgotten_ids {
@@ -331,7 +339,8 @@ impl Storage {
 
 /// Restores a server's pending deletes into the ledger, and returns the server's index there.
 fn restore(state: &mut LedgerState, recovered: Recovered) -> usize {
-    let (server, invalidations) = (&recovered.server, recovered.enqueued.len());
+    let server = &recovered.server;
+    let invalidations = recovered.enqueued.len();
     info!(%server, invalidations, "pending deletes loaded from the --state directory");
     let number = state.number(&Address::written(server));
     state.with_backlog(number, |account| {
@@ -370,7 +379,8 @@ fn read_doubts(files: &dyn Files, path: &Path) -> io::Result<Option<SavedDoubts>
 }
 
 fn restore_doubts(state: &mut LedgerState, saved: SavedDoubts) {
-    let (now, now_unix) = (clock::now(), clock::unix().as_secs());
+    let now = clock::now();
+    let now_unix = clock::unix().as_secs();
     state.journal.position = Position::of_directory(saved.position);
     for (server, saved) in saved.servers {
         let number = state.number(&Address::written(&server));

@@ -202,7 +202,8 @@ impl Exchange {
         }
         if std::mem::take(&mut self.must_repeat) || next != *self.own {
             next.version = terms.version;
-            (self.own, self.changed_at) = (Arc::new(next), Some(now));
+            self.own = Arc::new(next);
+            self.changed_at = Some(now);
             state.wakers.statement_changed();
         }
         Arc::clone(&self.own)
@@ -214,7 +215,8 @@ impl Exchange {
             return;
         };
         if standing.known_until.is_some_and(|until| until <= clock::now()) {
-            (standing.known, self.counts_from) = (0, self.own.version + 1);
+            standing.known = 0;
+            self.counts_from = self.own.version + 1;
             self.must_repeat |= !self.own.notices.is_empty();
         }
         standing.known_until = standing.known_until.max(Some(at + SESSION_TTL));
@@ -263,7 +265,8 @@ impl Exchange {
         statements: impl Iterator<Item = (&'a String, &'a Statement)>,
         now: Instant,
     ) {
-        let (mut changed, mut predecessors) = (BTreeSet::new(), Vec::new());
+        let mut changed = BTreeSet::new();
+        let mut predecessors = Vec::new();
         for (process, statement) in statements.filter(|(process, _)| **process != self.process) {
             let other = self
                 .others
@@ -312,10 +315,8 @@ impl Exchange {
             .others
             .iter()
             .filter(|(_, other)| other.statement.router == former);
-        let (ended, own) = (
-            Vec::from_iter(ended.map(|(process, _)| process.clone())),
-            Arc::clone(&self.own),
-        );
+        let ended = Vec::from_iter(ended.map(|(process, _)| process.clone()));
+        let own = Arc::clone(&self.own);
         for process in &ended {
             self.take_over(state, process, Some(&own), now);
         }
@@ -392,8 +393,11 @@ impl Exchange {
     /// routers may have died before they wrote to the servers. Returns whether any was added.
     pub(crate) fn relay(&self, lines: &mut Lines, now: Instant) -> bool {
         let is_needed = self.out_of_touch(now).next().is_some();
+        if !is_needed {
+            return false;
+        }
         let mut has_added = false;
-        for (process, other) in self.others.iter().filter(|_| is_needed) {
+        for (process, other) in &self.others {
             let published = lines.get(process).map_or(0, |line| line.statement.version);
             let is_overdue = other.changed_at + PUBLISHED_WITHIN <= now;
             if other.has_notices() && published < other.statement.version && is_overdue {
@@ -466,7 +470,7 @@ impl Exchange {
             .for_each(|other| other.missing_since = None);
     }
 
-    /// Takes over the pending deletes of routers that have been missing from `sessions` for `patience`. Returns
+    /// Takes over the pending deletes of routers that have been missing from `sessions` for `timeout`. Returns
     /// the routers whose records can be removed once this router's announcement is written.
     pub(crate) fn bury(
         &mut self,
@@ -495,10 +499,11 @@ impl Exchange {
             .collect();
         let mut gone = BTreeSet::new();
         for (process, other) in &mut self.others {
-            other.missing_since = other
-                .missing_since
-                .or(Some(now))
-                .filter(|_| !sessions.contains(process));
+            other.missing_since = if sessions.contains(process) {
+                None
+            } else {
+                other.missing_since.or(Some(now))
+            };
             let has_ended = successors.contains_key(process) || self.given_up.contains(process);
             let is_overdue = other
                 .missing_since
@@ -547,8 +552,10 @@ impl Exchange {
             let Some(foreign) = state.accounts[number].foreign.remove(process) else {
                 continue;
             };
-            for key in foreign.notice.keys.iter().filter(|_| foreign.has_keys()) {
-                state.carry_over(number, &key.0);
+            if foreign.has_keys() {
+                for key in &foreign.notice.keys {
+                    state.carry_over(number, &key.0);
+                }
             }
             if foreign.notice.whole && !has_all_keys {
                 warn!(

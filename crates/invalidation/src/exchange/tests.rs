@@ -214,7 +214,8 @@ fn a_router_names_its_keys_again_when_it_has_the_coordinator_back_or_stops() {
         let [mut a, mut b] = ["a", "b"].map(Router::new);
         b.hears(&a.closes_the_server());
         a.state.add(0, b"b");
-        (a.exchange.is_out_of_touch, a.exchange.is_leaving) = (is_out_of_touch, is_leaving);
+        a.exchange.is_out_of_touch = is_out_of_touch;
+        a.exchange.is_leaving = is_leaving;
         b.hears(&a.says());
         b.waits_alone(DEAD_AFTER);
         assert_eq!(b.refuses(), "ab");
@@ -289,7 +290,8 @@ fn a_closed_server_is_emptied_only_if_a_reboot_may_have_cut_the_pending_deletes(
         (None, true, false, false),
     ] {
         let mut first = Router::in_boot("a-1", boot_id);
-        let (mut second, mut b) = (Router::in_boot("a-2", Some("2")), Router::new("b"));
+        let mut second = Router::in_boot("a-2", Some("2"));
+        let mut b = Router::new("b");
         for key in 0..if is_whole { 2000 } else { 10 } {
             first.state.carry_over(0, key.to_string().as_bytes());
         }
@@ -384,7 +386,8 @@ fn after_an_outage_each_router_has_time_for_its_own_deletes() {
     for has_failed in [false, true] {
         let [mut a, mut b] = ["a", "b"].map(Router::new);
         b.hears(&a.stalls());
-        let (outage, began) = (&mut b.state.accounts[0].outage, b.now);
+        let outage = &mut b.state.accounts[0].outage;
+        let began = b.now;
         has_failed.then(|| outage.note_failure(began));
         b.now += Duration::from_millis(if has_failed { 20 } else { 900 });
         outage.note_answer(began, b.now);

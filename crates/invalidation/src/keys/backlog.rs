@@ -79,16 +79,16 @@ impl Backlog {
             return Added { sequence, to_save };
         }
         let fits = key.len() as u64 + ENTRY_BYTES <= room_bytes;
-        let (key, sequence) = (if fits { key } else { EVERYTHING }, self.last + 1);
+        let key = if fits { key } else { EVERYTHING };
+        let sequence = self.last + 1;
         self.restore(sequence, key, now_unix);
         let is_same = |older: &u64| {
             self.entries
                 .find(*older)
                 .is_some_and(|(_, pending)| pending == key)
         };
-        if let Some(older) = newest
-            .filter(is_same)
-            .filter(|_| self.repeated.len() < REPEATED_MAX)
+        if let Some(older) = newest.filter(is_same)
+            && self.repeated.len() < REPEATED_MAX
         {
             self.repeated.push_back((sequence, older));
         }
@@ -155,7 +155,9 @@ impl Backlog {
                 .find(newer)
                 .is_some_and(|(entry, _)| !entry.is_unsaved);
             let may_go = is_saved && self.first() != Some(older);
-            if let Some((entry, _)) = self.entries.find(older).filter(|_| may_go) {
+            if let Some((entry, _)) = self.entries.find(older)
+                && may_go
+            {
                 entry.is_void = true;
             }
         }

@@ -94,7 +94,8 @@ pub(crate) mod lasting {
     /// The names of the items that the routers of this cluster keep on a server without any client.
     pub fn lasting_names(prefix: &str) -> Vec<String> {
         let notices = notices_of(prefix);
-        let (in_force, coordinator) = (in_force_of(&notices), coordinator_of(&notices));
+        let in_force = in_force_of(&notices);
+        let coordinator = coordinator_of(&notices);
         vec![
             "hearth.debts".into(),
             "hearth.routers".into(),

@@ -109,7 +109,9 @@ mod tests {
 
     #[test]
     fn it_behaves_like_a_plain_queue_across_blocks() {
-        let (mut packed, mut plain, mut sequence) = (Packed::default(), VecDeque::new(), 0);
+        let mut packed = Packed::default();
+        let mut plain = VecDeque::new();
+        let mut sequence = 0;
         let rounds = [
             (1, 1),
             (BLOCK_KEYS, BLOCK_KEYS),

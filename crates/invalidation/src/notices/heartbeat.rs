@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_heartbeat_stops_one_beat_after_its_last_reason() {
-        let (mut heartbeat, mut in_force) = (Heartbeat::default(), InForce::default());
+        let mut heartbeat = Heartbeat::default();
+        let mut in_force = InForce::default();
         heartbeat.prolong(5);
         assert_eq!([5, 6, 7, 60].map(|at| heartbeat.at(at, &in_force)), [5, 6, 6, 6]);
         in_force.epochs.insert("pool".to_owned(), 2);

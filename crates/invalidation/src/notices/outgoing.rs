@@ -139,12 +139,13 @@ impl Outgoing {
         let keys_max = if self.covers_all() { SAMPLE_KEYS } else { KEYS_MAX };
         // Keep listing the keys that were already announced. Leaving one out would make other routers block the
         // whole server.
-        let kept = self
-            .listed
-            .back()
-            .filter(|_| !self.was_whole && !self.covers_all());
-        let kept = kept.map_or(0, |(_, upto)| *upto).max(first);
-        let (mut keys, mut bytes, mut next) = (BTreeSet::new(), 0, None);
+        let kept = match self.listed.back() {
+            Some((_, upto)) if !self.was_whole && !self.covers_all() => first.max(*upto),
+            _ => first,
+        };
+        let mut keys = BTreeSet::new();
+        let mut bytes = 0;
+        let mut next = None;
         for (sequence, key) in backlog.iter() {
             if !keys.contains(key) {
                 bytes += Text::written_bytes(key);
@@ -183,7 +184,8 @@ impl Outgoing {
         }
         self.covers_since.get_or_insert(terms.version);
         self.promise(backlog.last());
-        (self.front, self.was_whole) = (None, true);
+        self.front = None;
+        self.was_whole = true;
         Listing {
             keys: BTreeSet::new(),
             upto: 0,

@@ -59,7 +59,8 @@ impl Post {
             Outcome::Failed | Outcome::Refused => (false, None),
         };
         if !had_line || self.line.is_some_and(|(_, written)| written + BEAT_GAP_MAX < now) {
-            (self.line, self.stood) = (None, 0);
+            self.line = None;
+            self.stood = 0;
             self.young.clear();
         }
         while let Some((version, _)) = self.young.pop_front_if(|(_, written)| *written + LEASE <= began) {
@@ -127,7 +128,8 @@ pub(crate) fn judge<'a>(
         stored: u64::MAX,
         ..Verdict::default()
     };
-    let (mut known, mut is_any_refusing) = (None::<u64>, false);
+    let mut known = None::<u64>;
+    let mut is_any_refusing = false;
     for post in posts {
         let latest = post.latest(overdue);
         verdict.lease_until = verdict.lease_until.min(latest.map(|(began, _)| began + LEASE));

@@ -110,7 +110,8 @@ impl Checker {
     ) -> io::Result<()> {
         if self.touched_at + TOUCH_EVERY <= clock::now() {
             self.touched_at = clock::now();
-            let (key, noreply) = (key_of(key)?, false);
+            let key = key_of(key)?;
+            let noreply = false;
             // The next check notices an item that is gone, so the reply does not matter.
             connection
                 .ask(&Request::Touch(Touch {
@@ -182,7 +183,8 @@ async fn store(
     value: &str,
     exptime: Exptime,
 ) -> io::Result<bool> {
-    let (key, data) = (key_of(key)?, value.as_bytes());
+    let key = key_of(key)?;
+    let data = value.as_bytes();
     let request = Request::Store(Store {
         verb,
         key,
@@ -205,7 +207,8 @@ mod tests {
 
     #[test]
     fn only_the_same_cas_unique_shows_an_unchanged_item() {
-        let (value, cas) = (String::new(), 12);
+        let value = String::new();
+        let cas = 12;
         let item = Item { value, cas };
         for (reply, known, expected) in [
             ("ME k exp=9 la=1 cas=12 fetch=no", Some(&item), Checked::Unchanged),

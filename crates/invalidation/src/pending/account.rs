@@ -220,7 +220,9 @@ impl Account {
     pub(crate) fn forget_contents(&mut self) {
         let contents = std::mem::take(&mut self.contents);
         self.process = None;
-        if let Some(accepted) = contents.own().filter(|_| contents.presumed().is_none()) {
+        if let Some(accepted) = contents.own()
+            && contents.presumed().is_none()
+        {
             accepted.origins().for_each(|origin| self.meet(origin));
         }
     }
@@ -424,7 +426,11 @@ impl Account {
     /// Whether a flush, or a delete by pattern with an id up to `id`, must wait until the other routers know it.
     /// In a pool with replicas, they could otherwise refill the cleaned server from one that is not clean yet.
     fn is_early(&self, id: u64, known: Option<u64>) -> bool {
-        let flush = self.backlog.first().filter(|_| self.backlog.is_everything());
+        let flush = if self.backlog.is_everything() {
+            self.backlog.first()
+        } else {
+            None
+        };
         let last_pattern = self.key_sets.range(..=id).next_back().map(|(id, _)| *id);
         self.gaps.is_some()
             && flush.or(last_pattern).is_some()
@@ -457,7 +463,8 @@ impl Account {
             upto: listing.upto,
             ..Notice::default()
         };
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         for (id, doubt) in &mut self.doubts {
             doubt.announced_in.get_or_insert(terms.version);
             keys += doubt.writes.keys.len();

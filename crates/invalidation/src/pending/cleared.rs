@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn only_the_latest_keys_are_remembered() {
-        let (mut cleared, count) = (Cleared::default(), 5 * REMEMBERED);
+        let mut cleared = Cleared::default();
+        let count = 5 * REMEMBERED;
         (0..count).for_each(|key| cleared.add(&delete("", 1), &key.to_le_bytes()));
         let known = Vec::from_iter((0..count).filter(|key| cleared.has("", 1, &key.to_le_bytes())));
         assert_eq!(known, Vec::from_iter(3 * REMEMBERED..count));

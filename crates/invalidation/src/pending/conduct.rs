@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_server_returns_after_its_probation_which_grows_when_it_fails_again() {
-        let (mut conduct, mut now) = (Conduct::default(), servers::clock::now());
+        let mut conduct = Conduct::default();
+        let mut now = servers::clock::now();
         let pings = format!("lllll.x{}", "ll.".repeat(100));
         for probation in [5000, 10_000, 20_000, 20_000] {
             conduct.begin_probation(now);

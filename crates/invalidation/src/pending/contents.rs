@@ -87,7 +87,8 @@ impl Sighting {
     pub(crate) fn read(stats: &Stats, run: Option<&str>) -> Option<Self> {
         let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
         let process = Process::of(|name| stats.get(name));
-        let (uptime_seconds, is_restored) = (process.uptime_seconds?, process.is_restored);
+        let uptime_seconds = process.uptime_seconds?;
+        let is_restored = process.is_restored;
         let identity = match Kind::of(stats) {
             Kind::Node => Identity::Node {
                 id: process.contents_id?,

@@ -35,7 +35,9 @@ impl Outage {
 
     /// Puts off work for another router until that one has had its chance.
     pub(crate) fn put_off(&self, due: Instant) -> Instant {
-        let ended_at = self.ended_at.filter(|_| !host::without("OwnerDeletesFirst"));
-        ended_at.map_or(due, |at| due.max(at + FOUND_WITHIN))
+        match self.ended_at {
+            Some(at) if !host::without("OwnerDeletesFirst") => due.max(at + FOUND_WITHIN),
+            _ => due,
+        }
     }
 }

@@ -35,7 +35,8 @@ impl Position {
         let is_due = self.covered < enqueued && self.advanced_at.is_none_or(|at| at + pause <= now);
         if is_due {
             self.latest = self.latest.saturating_add(1);
-            (self.covered, self.advanced_at) = (enqueued, Some(now));
+            self.covered = enqueued;
+            self.advanced_at = Some(now);
         }
         is_due
     }

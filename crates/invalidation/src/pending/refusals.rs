@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn refusals_are_reported_once_when_they_are_many_and_old() {
         let reported_at = |millis: &[u64]| {
-            let (mut refusals, start) = (Refusals::default(), servers::clock::now());
+            let mut refusals = Refusals::default();
+            let start = servers::clock::now();
             let is_news = |at: &u64| refusals.note(&"x".repeat(9999), start + Duration::from_millis(*at));
             let news = Vec::from_iter(millis.iter().copied().filter(is_news));
             assert_eq!(

@@ -369,7 +369,7 @@ impl LedgerState {
             let presumed = account.contents.presumed().cloned();
             if account.is_in_use() && account.contents.learn(self.recorded.get(&account.name), now) {
                 // What a new router has seen before it read the record may be another application's.
-                if let Some(presumed) = presumed.filter(|it| !account.contents.has_origin(it)) {
+                if let Some(presumed) = presumed.filter(|origin| !account.contents.has_origin(origin)) {
                     account.met.retain(|met| !met.has_origin_of(&presumed));
                 }
                 self.save_doubts();
@@ -658,7 +658,8 @@ impl LedgerState {
                 id: 0,
             };
         }
-        let (id, announced_in) = (self.new_id(), matches!(keys, KeySet::NotOwned(_)).then_some(0));
+        let id = self.new_id();
+        let announced_in = matches!(keys, KeySet::NotOwned(_)).then_some(0);
         self.accounts[account]
             .key_sets
             .insert(id, KeySetEntry { keys, announced_in });
@@ -746,7 +747,7 @@ impl LedgerState {
     }
 
     /// Finishes `ack` when the pending deletes are applied, or are saved and known to the other routers.
-    /// Reports a refusal after the timeout `patience`.
+    /// Reports a refusal after `timeout`.
     pub(crate) fn wait(&mut self, ack: Ack, needs: Vec<Need>, timeout: Duration, on_disk_error: OnDiskError) {
         self.add_waiter(Waiter {
             ack,
@@ -826,7 +827,8 @@ impl LedgerState {
     }
 
     fn is_served(&self, waiter: &Waiter, now: Instant) -> bool {
-        let (known, is_written) = (self.known(now), waiter.batch <= self.journal.written);
+        let known = self.known(now);
+        let is_written = waiter.batch <= self.journal.written;
         waiter.needs.iter().all(|need| {
             let account = &self.accounts[need.account];
             account.is_settled(need.sequence, need.id)

@@ -45,7 +45,8 @@ impl Link {
     pub(super) async fn run(self) {
         let Region { pool, routers } = &self.region;
         self.ended(routers.is_empty().then(|| "the pool has no servers".to_owned()));
-        let (first, mut failures) = (host::random::below(routers.len()), 0);
+        let first = host::random::below(routers.len());
+        let mut failures = 0;
         for router in routers.iter().cycle().skip(first) {
             // The pause and the timeout grow with each round over all routers.
             let rounds = u32::try_from(failures / routers.len()).unwrap_or(u32::MAX);
@@ -63,7 +64,8 @@ impl Link {
     fn ended(&self, error: Option<String>) {
         self.outbox.with_lane(&self.region.pool, |lane| {
             lane.queue.broke();
-            (lane.is_connected, lane.error) = (false, error);
+            lane.is_connected = false;
+            lane.error = error;
         });
     }
 
@@ -76,12 +78,16 @@ impl Link {
         let mut stream = plain::stream(router, &self.tls, router.connect_timeout).await?;
         let mut spelling = Spelling::new(greet(&mut stream, timeout).await?);
         let work = self.outbox.with_lane(&self.region.pool, |lane| {
-            (lane.is_connected, lane.error) = (true, None);
+            lane.is_connected = true;
+            lane.error = None;
             Arc::clone(&lane.work)
         });
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let (mut input, mut tally, mut is_flushed) = (BytesMut::new(), Tally::default(), true);
-        let (mut heard_at, mut tick_at) = (clock::now(), clock::now() + TICK);
+        let mut input = BytesMut::new();
+        let mut tally = Tally::default();
+        let mut is_flushed = true;
+        let mut heard_at = clock::now();
+        let mut tick_at = clock::now() + TICK;
         loop {
             if !spelling.awaits_replies() {
                 heard_at = clock::now();
@@ -123,7 +129,9 @@ impl Link {
 
     /// Leaves a router that only refuses, because another one may be ready or reach more servers.
     fn tick(&self, router: &Server, tally: &Tally, failures: &mut usize) -> io::Result<()> {
-        if let Some(refusal) = tally.refusal.as_ref().filter(|_| tally.confirmed == 0) {
+        if let Some(refusal) = &tally.refusal
+            && tally.confirmed == 0
+        {
             return Err(io::Error::other(format!("it answers {refusal}")));
         }
         if std::mem::take(failures) > 0 {
@@ -136,7 +144,8 @@ impl Link {
 
     /// Moves requests from the queue to the send buffer.
     fn fill(&self, spelling: &mut Spelling) {
-        let (pool, now) = (&self.region.pool, clock::now());
+        let pool = &self.region.pool;
+        let now = clock::now();
         self.outbox.with_lane(pool, |lane| {
             while spelling.out.len() < UNSENT_MAX_BYTES
                 && let Some((name, set)) = lane.queue.next(now)

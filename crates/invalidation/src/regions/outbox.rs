@@ -123,7 +123,8 @@ impl Outbox {
     /// Queues a delete of `key` for the region of `pool`, or the encoded `set` of it. Finishes `ack`, perhaps twice,
     /// when waiting longer would not make the delete safer.
     pub fn send(&self, pool: &str, (prefix, key): (&[u8], &[u8]), set: Option<Bytes>, ack: Ack) {
-        let (name, mut lanes) = (Name::new(pool, prefix, key), self.lanes.lock());
+        let name = Name::new(pool, prefix, key);
+        let mut lanes = self.lanes.lock();
         let bytes: u64 = lanes.values().map(|lane| lane.queue.bytes()).sum();
         let has_room = (self.limit_bytes.get()).is_none_or(|limit| bytes + name.cost_bytes() <= *limit);
         let lane = match lanes.get_mut(pool) {
@@ -150,7 +151,7 @@ impl Outbox {
         }
         lane.queue.add(Entry {
             name,
-            set: set.filter(|_| has_room),
+            set: if has_room { set } else { None },
             since: clock::now(),
             ack: file.map(|_| ack),
         });
@@ -159,7 +160,9 @@ impl Outbox {
 
     /// Ends an entry that has left its queue. The caller holds the lock, which orders the changes of the file.
     pub(super) fn close(&self, (entry, is_last): (Entry, bool)) {
-        if let Some(file) = self.file.get().filter(|_| is_last) {
+        if let Some(file) = self.file.get()
+            && is_last
+        {
             file.remove(&entry.name.0);
         }
         if let Some(ack) = entry.ack {
@@ -172,7 +175,8 @@ impl Outbox {
     }
 
     pub fn statuses(&self) -> Vec<RegionStatus> {
-        let (lanes, now) = (self.lanes.lock(), clock::now());
+        let lanes = self.lanes.lock();
+        let now = clock::now();
         let status = |(pool, lane): (&String, &Lane)| RegionStatus {
             pool: pool.clone(),
             pending: lane.queue.len() as u64,

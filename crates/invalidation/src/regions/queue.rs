@@ -88,7 +88,8 @@ impl Queue {
             return;
         }
         let uses = self.names.entry(entry.name.clone()).or_default();
-        (uses.entries, uses.ends_in_delete) = (uses.entries + 1, entry.set.is_none());
+        uses.entries += 1;
+        uses.ends_in_delete = entry.set.is_none();
         self.bytes += entry.name.cost_bytes();
         self.set_bytes += entry.set.as_ref().map_or(0, Bytes::len);
         self.waiting.push_back(entry);
@@ -100,9 +101,14 @@ impl Queue {
         if let Some(uses) = self.names.get_mut(&entry.name) {
             uses.ends_in_delete = false;
         }
-        let (name, set) = (entry.name.clone(), entry.set.take());
+        let name = entry.name.clone();
+        let set = entry.set.take();
         self.set_bytes -= set.as_ref().map_or(0, Bytes::len);
-        let set = set.filter(|_| now < entry.since + SET_AGE_MAX);
+        let set = if now < entry.since + SET_AGE_MAX {
+            set
+        } else {
+            None
+        };
         self.sent.push_back(entry);
         Some((name, set))
     }
@@ -192,7 +198,8 @@ mod tests {
 
     #[test]
     fn a_delete_covers_another_only_until_it_is_sent_or_a_set_follows() {
-        let (mut queue, now) = (Queue::default(), servers::clock::now());
+        let mut queue = Queue::default();
+        let now = servers::clock::now();
         for (key, set) in [
             ("a", None),
             ("b", None),
@@ -212,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_set_becomes_a_delete_when_it_is_old_or_was_sent_before() {
-        let (mut queue, start) = (Queue::default(), servers::clock::now());
+        let mut queue = Queue::default();
+        let start = servers::clock::now();
         let now = start + SET_AGE_MAX;
         add(&mut queue, "old", Some("old=1"), start);
         add(&mut queue, "new", Some("new=1"), now);
@@ -223,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_refused_delete_keeps_its_age_and_holds_up_no_other() {
-        let (mut queue, start) = (Queue::default(), servers::clock::now());
+        let mut queue = Queue::default();
+        let start = servers::clock::now();
         let now = start + Duration::from_secs(9);
         add(&mut queue, "refused", None, start);
         send(&mut queue, start);
@@ -237,7 +246,8 @@ mod tests {
 
     #[test]
     fn only_so_many_requests_are_on_their_way() {
-        let (mut queue, now) = (Queue::default(), servers::clock::now());
+        let mut queue = Queue::default();
+        let now = servers::clock::now();
         (0..=SENT_MAX).for_each(|key| add(&mut queue, &key.to_string(), None, now));
         assert_eq!(std::iter::from_fn(|| queue.next(now)).count(), SENT_MAX);
         queue.confirmed();

@@ -58,7 +58,8 @@ impl Outbox {
     ) -> std::convert::Infallible {
         let mut orphans = BTreeMap::new();
         loop {
-            let (regions, is_damaged) = (regions(), std::mem::take(&mut *self.is_damaged.lock()));
+            let regions = regions();
+            let is_damaged = std::mem::take(&mut *self.is_damaged.lock());
             links.retain(|(region, _)| regions.contains(region));
             for region in &regions {
                 if is_damaged {
@@ -92,26 +93,25 @@ impl Outbox {
                 continue;
             }
             for (_, key) in account.backlog.iter() {
-                match memchr::memchr_iter(b'/', key)
-                    .nth(2)
-                    .filter(|_| key.starts_with(b"/"))
-                {
-                    Some(last) => self.send(&region.pool, key.split_at(last + 1), None, Ack::new(|_| {})),
-                    None => self.with_lane(&region.pool, |lane| {
+                match memchr::memchr_iter(b'/', key).nth(2) {
+                    Some(last) if key.starts_with(b"/") => {
+                        self.send(&region.pool, key.split_at(last + 1), None, Ack::new(|_| {}))
+                    }
+                    _ => self.with_lane(&region.pool, |lane| {
                         lane.lose(&region.pool, 1, "the region has missed a flush");
                     }),
                 }
             }
-            let (number, upto) = (account.gate.number, account.backlog.last());
+            let number = account.gate.number;
+            let upto = account.backlog.last();
             state.remove(number, &Report::of_keys(upto));
         }
     }
 
     /// Forgets the pools that are no regions any more. `since` has the times at which they went.
     fn drop_orphans(&self, regions: &[Region], since: &mut BTreeMap<String, Instant>) {
-        let (now, is_known) = (clock::now(), |pool: &str| {
-            regions.iter().any(|region| region.pool == pool)
-        });
+        let now = clock::now();
+        let is_known = |pool: &str| regions.iter().any(|region| region.pool == pool);
         since.retain(|pool, _| !is_known(pool));
         self.lanes.lock().retain(|pool, lane| {
             if is_known(pool) {
@@ -135,9 +135,9 @@ impl Outbox {
 
     async fn finish(&self, time_left: Duration) {
         let file = self.file.get();
-        let is_saved = async || match file.filter(|_| !self.lanes.lock().is_empty()) {
-            Some(file) => file.is_complete().await,
-            None => false,
+        let is_saved = async || match file {
+            Some(file) if !self.lanes.lock().is_empty() => file.is_complete().await,
+            _ => false,
         };
         let has_saved = is_saved().await;
         let timeout = if has_saved { LAST_SENDS_SAVED } else { LAST_SENDS };
@@ -208,7 +208,9 @@ mod tests {
 
     #[test]
     fn deletes_that_were_pending_for_the_routers_as_ordinary_servers_are_taken_over() {
-        let (ledger, outbox, router) = (Ledger::for_tests(), Outbox::default(), Server::for_tests("far:1"));
+        let ledger = Ledger::for_tests();
+        let outbox = Outbox::default();
+        let router = Server::for_tests("far:1");
         ledger.miss(&router, b"/other/region/user/1");
         let region = Region {
             pool: "there".to_owned(),

@@ -64,7 +64,8 @@ impl Spelling {
                 &[]
             }
         };
-        let (whole, mut scratch) = ([inside, key].concat(), Base64Scratch::new());
+        let whole = [inside, key].concat();
+        let mut scratch = Base64Scratch::new();
         let Ok(whole) = Key::new(&whole) else { return false };
         // A key in base64 cannot take a prefix in place.
         let parts = set.and_then(|set| Some(set.split_at(memchr::memchr(b' ', set)? + 1)));
@@ -74,7 +75,8 @@ impl Spelling {
                 .iter()
                 .for_each(|part| self.out.put_slice(part));
         } else if whole.is_text() {
-            let (key, noreply) = (whole, false);
+            let key = whole;
+            let noreply = false;
             encode::request::delete(&mut self.out, &Delete { key, noreply });
         } else if let Ok(key) = MetaKey::sendable(whole, &mut scratch) {
             encode::meta::begin_delete(&mut self.out, key);

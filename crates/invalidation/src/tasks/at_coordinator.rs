@@ -92,7 +92,8 @@ impl Announcer {
     }
 
     async fn try_to_leave(&mut self) -> Result<bool, StoreError> {
-        let (statement, records) = (self.cluster.statement(), self.read().await?);
+        let statement = self.cluster.statement();
+        let records = self.read().await?;
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
         let marked = self.count_marks(&records, &statement, &mut self.cluster.ledger.state.lock());
         swaps.extend(self.own_marks(&records, &marked));
@@ -131,7 +132,8 @@ impl Announcer {
     }
 
     async fn session(&mut self) -> Result<(SessionId, Instant), StoreError> {
-        let (store, now) = (&self.cluster.membership.store, clock::now());
+        let store = &self.cluster.membership.store;
+        let now = clock::now();
         let session = match self.session {
             Some((session, renewed)) if now < renewed + RENEWAL => return Ok((session, renewed)),
             Some((session, _)) => store.renew(session).await.map(|()| session)?,
@@ -146,7 +148,8 @@ impl Announcer {
 
     /// Reads the records of all routers if this one may have to wait for them, and otherwise only what concerns it.
     async fn read(&mut self) -> Result<Records, StoreError> {
-        let (membership, now) = (&self.cluster.membership, clock::now());
+        let membership = &self.cluster.membership;
+        let now = clock::now();
         let has_all_readers = self.cluster.exchange.borrow().has_notices()
             || !self.old_marks.is_empty()
             || !self.cluster.reaches_servers.get()
@@ -170,9 +173,11 @@ impl Announcer {
 
     /// Updates the ledger from the coordinator's records, and returns the writes to send to the coordinator.
     fn decide(&mut self, records: &Records, session: SessionId, renewed: Instant) -> Vec<Swap> {
-        let (cluster, now) = (Rc::clone(&self.cluster), clock::now());
+        let cluster = Rc::clone(&self.cluster);
+        let now = clock::now();
         let process = &cluster.membership.process;
-        let (mut exchange, mut state) = (cluster.exchange.borrow_mut(), cluster.ledger.state.lock());
+        let mut exchange = cluster.exchange.borrow_mut();
+        let mut state = cluster.ledger.state.lock();
         exchange.hear(
             &mut state,
             records
@@ -359,7 +364,8 @@ impl Announcer {
             .map(|name| (name.clone(), self.old_marks.get(&name).copied().flatten()))
             .collect();
         for number in 0..state.accounts.len() {
-            let (account, is_marked) = (&mut state.accounts[number], closed.contains(&number));
+            let account = &mut state.accounts[number];
+            let is_marked = closed.contains(&number);
             if std::mem::replace(&mut account.is_marked, is_marked) != is_marked {
                 if is_marked {
                     info!(
@@ -380,14 +386,16 @@ impl Announcer {
         state: &mut LedgerState,
         has_notices: impl Fn(&str) -> bool,
     ) -> Vec<Swap> {
-        let (cluster, now, mut removals) = (Rc::clone(&self.cluster), clock::now(), Vec::new());
+        let cluster = Rc::clone(&self.cluster);
+        let now = clock::now();
+        let mut removals = Vec::new();
         let is_first = records.readers.keys().next() == Some(&cluster.membership.process);
         for (router, server, revision, mark) in records.marks() {
             let name = format!("{router}/{server}");
             let is_lost = is_first && !records.readers.contains_key(&mark.by) && router != self.marker();
             let is_over = match self.old_marks.get_mut(&name) {
                 Some(since) => {
-                    *since = since.or(Some(now)).filter(|_| is_lost);
+                    *since = if is_lost { since.or(Some(now)) } else { None };
                     since.is_some_and(|since| since + cluster.membership.lost_router_after <= now)
                 }
                 None => is_lost && !has_notices(&mark.by),

@@ -77,7 +77,8 @@ impl Ledger {
     /// Waits briefly until all routers can clear the keys of this router's deletes.
     pub(crate) async fn await_opening(&self) {
         let is_due = || {
-            let (state, now) = (self.state.lock(), clock::now());
+            let state = self.state.lock();
+            let now = clock::now();
             let known = state.known(now);
             let mut accounts = state.accounts.iter();
             accounts.any(|account| !account.to_open(known, now).is_empty())
@@ -126,7 +127,8 @@ impl Ledger {
         keys: Vec<&[u8]>,
     ) -> io::Result<()> {
         let (server, own_process, to_open, mut deletes) = {
-            let (state, now) = (self.state.lock(), clock::now());
+            let state = self.state.lock();
+            let now = clock::now();
             let account = &state.accounts[gate.number];
             let to_open = account.to_open(state.known(now), now);
             let process = state.process.clone();
@@ -138,7 +140,10 @@ impl Ledger {
             )
         };
         deletes.retain(|delete| keys.iter().any(|key| delete.matches(key)));
-        let Some(server) = server.filter(|_| !to_open.is_empty() || !deletes.is_empty()) else {
+        if to_open.is_empty() && deletes.is_empty() {
+            return Ok(());
+        }
+        let Some(server) = server else {
             return Ok(());
         };
         let (_, connection) = match connection.take().filter(|(to, _)| *to == server) {

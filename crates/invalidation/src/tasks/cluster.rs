@@ -69,7 +69,8 @@ impl Cluster {
 
     /// This router's current announcement of its pending deletes to the other routers.
     pub(crate) fn statement(&self) -> Arc<Statement> {
-        let (mut exchange, now) = (self.exchange.borrow_mut(), clock::now());
+        let mut exchange = self.exchange.borrow_mut();
+        let now = clock::now();
         exchange.is_out_of_touch = self.is_out_of_touch(now);
         exchange.compose(&mut self.ledger.state.lock(), now)
     }

@@ -121,7 +121,8 @@ impl Greeting {
         if self.request.is_empty() || connection.is_introduced {
             return Ok(connection);
         }
-        let (ledger, number) = (Arc::clone(&connection.ledger), connection.gate.number);
+        let ledger = Arc::clone(&connection.ledger);
+        let number = connection.gate.number;
         let mut state = ledger.state.lock();
         let is_left = |now: &Arc<Server>| {
             now.at != connection.server.at && !now.at.iter().any(|at| connection.server.at.contains(at))
@@ -164,7 +165,8 @@ fn learn_kind(state: &mut LedgerState, number: usize, kind: Kind) {
         .store(kind.is_greeted(), Ordering::Release);
     account.gate.changed.notify_waiters();
     if kind == Kind::Other && account.contents.own().is_some() {
-        (account.contents, account.process) = (Acceptance::default(), None);
+        account.contents = Acceptance::default();
+        account.process = None;
         state.save_doubts();
         state.refresh(number);
     }
@@ -286,7 +288,8 @@ impl NamedConnection {
             return;
         }
         let is_its = |doubt: &Unanswered| doubt.place.is_some_and(|(number, _)| number == self.number);
-        let (mut state, account) = (self.ledger.state.lock(), self.gate.number);
+        let mut state = self.ledger.state.lock();
+        let account = self.gate.number;
         let link = match ending {
             Ending::Closed => return state.end_doubts(account, is_its),
             Ending::Abandoned => Link::Abandoned,
@@ -328,7 +331,11 @@ impl Ledger {
     pub(crate) async fn probe_again(self: Arc<Self>, number: usize) {
         let server = || {
             let account = &self.state.lock().accounts[number];
-            account.server.clone().filter(|_| account.needs_probe())
+            if account.needs_probe() {
+                account.server.clone()
+            } else {
+                None
+            }
         };
         while let Some(server) = server() {
             // The handshake notes the result.
@@ -467,8 +474,9 @@ impl Ledger {
         epoch: Option<(&str, u64)>,
     ) -> io::Result<Connection> {
         let (mut connection, kind) = self.open_connection(server, SILENCE_MAX).await?;
-        if let Some((scope, epoch)) =
-            epoch.filter(|_| kind == Kind::Node && !host::without(host::Rule::Epochs))
+        if let Some((scope, epoch)) = epoch
+            && kind == Kind::Node
+            && !host::without(host::Rule::Epochs)
         {
             let is_word =
                 scope.len() <= 200 && !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
@@ -494,7 +502,7 @@ impl Ledger {
         Ok(connection)
     }
 
-    /// Opens a connection with the read timeout `patience`, and does the handshake.
+    /// Opens a connection whose reads time out after `time_limit`, and does the handshake.
     pub(crate) async fn open_connection(
         self: &Arc<Self>,
         server: &Server,

@@ -89,7 +89,8 @@ pub(crate) fn sight(
             "the reply is from a process that may have ended since",
         ));
     }
-    let (had_stranger, was_disputed) = (account.contents.has_stranger(), account.contents.is_disputed());
+    let had_stranger = account.contents.has_stranger();
+    let was_disputed = account.contents.is_disputed();
     account.contents.note(seen, verdict, probe);
     let server = account.name.clone();
     if is_new || differs || was_disputed || had_stranger != account.contents.has_stranger() {
@@ -181,7 +182,8 @@ impl Ledger {
     /// Whether a `cache-node` with these `stats` has loaded the items that a server of this cluster saved when it
     /// stopped, and the cluster has not used it since.
     pub fn has_saved_items(&self, stats: &BTreeMap<String, String>) -> bool {
-        let (state, saved_by) = (self.state.lock(), stats.get("contents_saved_by"));
+        let state = self.state.lock();
+        let saved_by = stats.get("contents_saved_by");
         let is_saver = |last: &Identity| matches!(last, Identity::Node { run, .. } if Some(run) == saved_by);
         let own = state
             .accounts
@@ -193,8 +195,10 @@ impl Ledger {
 
     /// Lets the server at `to` wait for the timed-out writes of the one at `from`, whose machine it takes over.
     pub fn share_late_writes(&self, from: &Address, to: &Address) {
-        let (mut state, now) = (self.state.lock(), clock::now());
-        let (from, to) = (state.number(from), state.number(to));
+        let mut state = self.state.lock();
+        let now = clock::now();
+        let from = state.number(from);
+        let to = state.number(to);
         for doubt in state.accounts[from].doubts.clone().into_values() {
             let is_same = |known: &Unanswered| known.writes == doubt.writes && known.sent_to == doubt.sent_to;
             if !state.accounts[to].doubts.values().any(is_same) {

@@ -204,7 +204,8 @@ impl Deleter {
     /// left.
     pub(crate) async fn sweep(self) {
         self.await_announcement().await;
-        let (own_process, mut failures) = (self.ledger.state.lock().process.clone(), 0);
+        let own_process = self.ledger.state.lock().process.clone();
+        let mut failures = 0;
         let next = || {
             let state = self.ledger.state.lock();
             state.accounts[self.gate.number].next_sweep(state.known(clock::now()))
@@ -233,7 +234,8 @@ impl Deleter {
     async fn await_announcement(&self) {
         let is_unknown = || {
             let state = self.ledger.state.lock();
-            let (account, known) = (&state.accounts[self.gate.number], state.known(clock::now()));
+            let account = &state.accounts[self.gate.number];
+            let known = state.known(clock::now());
             let last = account.key_sets.last_key_value();
             known.is_some() && last.is_some_and(|(id, _)| !account.is_known(0, *id, known))
         };
@@ -291,9 +293,12 @@ impl Deleter {
         let opened = self.ledger.open_connection(server, time_limit).await;
         let (mut connection, _) = opened.map_err(Failure::Unusable)?;
         self.with_outage(|outage| outage.note_answer(asked_at, clock::now()));
-        let (window, mut has_weighed) = (self.gate.own_window(server), false);
+        let window = self.gate.own_window(server);
+        let mut has_weighed = false;
         while self.server().as_ref() == Some(server) {
-            if let Some(deletes) = self.long_backlog().filter(|_| !has_weighed) {
+            if let Some(deletes) = self.long_backlog()
+                && !has_weighed
+            {
                 has_weighed = true;
                 if !self.ledger.is_proxy(server).await? && has_few_items(&mut connection, deletes).await? {
                     let why = format!(
@@ -305,7 +310,8 @@ impl Deleter {
                 }
             }
             let job = {
-                let (mut state, now) = (self.ledger.state.lock(), clock::now());
+                let mut state = self.ledger.state.lock();
+                let now = clock::now();
                 let known = state.known(now);
                 // The others may have applied these deletes meanwhile, and clients may have stored the keys again.
                 if state.lacks_majority(now) {
@@ -356,7 +362,8 @@ impl Deleter {
         let asked_at = clock::now();
         connection.queue(&Request::Version);
         connection.expect(&[ReplyKind::Version]).await?;
-        let (mut state, now) = (self.ledger.state.lock(), clock::now());
+        let mut state = self.ledger.state.lock();
+        let now = clock::now();
         let account = &mut state.accounts[self.gate.number];
         account.outage.note_answer(asked_at, now);
         for id in doubts {
@@ -383,7 +390,9 @@ impl Deleter {
             self.end_refusals(Work::Keys);
             return Ok(());
         }
-        let (began, mut rest, mut refused) = (clock::now(), keys, Vec::new());
+        let began = clock::now();
+        let mut rest = keys;
+        let mut refused = Vec::new();
         while let Some((room, portion)) = window.next(&mut rest).await {
             refused.extend(send_deletes(connection, portion).await?);
             room.end();
@@ -435,7 +444,8 @@ impl Deleter {
             InspectError::Refused(reply) => says(reply.as_bytes()).into(),
         })?;
         self.set_reaches(true);
-        let (mut state, number) = (self.ledger.state.lock(), self.gate.number);
+        let mut state = self.ledger.state.lock();
+        let number = self.gate.number;
         if done.is_some() {
             info!(server = %server.name, "the server has deleted its stale values");
         } else {

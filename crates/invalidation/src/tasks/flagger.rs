@@ -56,7 +56,8 @@ struct Link {
 impl Link {
     /// Reads the stale flags. Their size grows with the number of routers, so long ones are read only after a change.
     async fn read(&mut self) -> io::Result<Option<Item>> {
-        let (connection, key) = (&mut self.connection, stale_flags::KEY);
+        let connection = &mut self.connection;
+        let key = stale_flags::KEY;
         let known = self.item.take().filter(|item| item.value.len() > SHORT_BYTES);
         if known.is_some() && self.checker.check(connection, key, known.as_ref()).await? == Checked::Unchanged
         {
@@ -204,7 +205,7 @@ impl Flagger {
                     .borrow_mut()
                     .answered(self.at, asked_at, clock::micros(), by_others, &has_entries);
                 self.discards = discards;
-                link.item = found.filter(|_| is_current);
+                link.item = if is_current { found } else { None };
                 return Ok(());
             }
         }
@@ -230,15 +231,17 @@ impl Pool {
 
     /// Renews the read leases of all replicas. Returns whether a flag of this router has yet to take effect.
     fn judge(&self) -> bool {
-        let (mut watch, mut state, now) =
-            (self.watch.borrow_mut(), self.ledger.state.lock(), clock::micros());
+        let mut watch = self.watch.borrow_mut();
+        let mut state = self.ledger.state.lock();
+        let now = clock::micros();
         for (at, known) in self.restarts.borrow_mut().iter_mut().enumerate() {
             let latest = state.accounts[self.accounts[at]].replaced_at;
             if std::mem::replace(known, latest) != latest {
                 watch.restarted(at);
             }
         }
-        let (mut is_urgent, mut has_news) = (false, false);
+        let mut is_urgent = false;
+        let mut has_news = false;
         for (at, number) in self.accounts.iter().enumerate() {
             let account = &mut state.accounts[*number];
             let has_entries = account.has_entries();

@@ -85,7 +85,8 @@ impl Ledger {
     #[doc(hidden)]
     pub async fn record_flush(&self) -> Result<(), NotSaved> {
         let caches = || {
-            let (mut servers, state) = (self.servers(), self.state.lock());
+            let mut servers = self.servers();
+            let state = self.state.lock();
             let kind = |server: &Server| state.find(&server.address)?.kind;
             servers
                 .retain(|server| kind(server).is_none_or(|kind| kind.is_greeted() || kind == Kind::Silent));
@@ -152,7 +153,8 @@ mod tests {
         };
         configure(&["a"], was_changing);
         let patterns = [Pattern(vec![b"row:".to_vec(), Vec::new()])];
-        let (mut recorded, mut rounds) = (pin!(ledger.record_matching(&patterns)), Vec::new());
+        let mut recorded = pin!(ledger.record_matching(&patterns));
+        let mut rounds = Vec::new();
         while recorded
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()))

@@ -118,7 +118,8 @@ impl Poller {
     /// Polls the routers' shared item on the cache servers. This renews the read lease and publishes this router's
     /// pending deletes.
     pub(crate) async fn run(self: &Rc<Self>) {
-        let (mut tasks, mut ticks) = (Vec::new(), VecDeque::from([clock::now()]));
+        let mut tasks = Vec::new();
+        let mut ticks = VecDeque::from([clock::now()]);
         loop {
             self.choose_servers(&mut tasks);
             self.conclude();
@@ -218,10 +219,13 @@ impl Poller {
     /// Renews the read lease from the latest polls, and works out which of this router's pending deletes the
     /// other routers have seen.
     fn conclude(&self) {
-        let (cluster, now, watchers) = (&self.cluster, clock::now(), self.watchers.borrow());
+        let cluster = &self.cluster;
+        let now = clock::now();
+        let watchers = self.watchers.borrow();
         let posts: Vec<_> = watchers.iter().map(|watcher| watcher.post.borrow()).collect();
         let verdict = polls::judge(posts.iter().map(|post| &**post), self.overdue.get(), now);
-        let (exchange, mut state) = (cluster.exchange.borrow(), cluster.ledger.state.lock());
+        let exchange = cluster.exchange.borrow();
+        let mut state = cluster.ledger.state.lock();
         let until = match verdict.is_seen {
             true => verdict.lease_until,
             false => verdict.lease_until.min(cluster.session_until()),
@@ -244,11 +248,17 @@ impl Poller {
                 .iter()
                 .all(|post| post.is_newer_than(at, self.overdue.get()))
         };
-        let reads_until = until.filter(|_| self.alone_at.get().is_none_or(has_polled));
+        let reads_until = if self.alone_at.get().is_none_or(has_polled) {
+            until
+        } else {
+            None
+        };
         let has_servers = !posts.is_empty() || state.accounts.iter().all(|account| account.server.is_none());
         let is_cut_off = cluster.is_cut_off(now);
         state.notice_gap(now);
-        if let Some(standing) = state.standing.as_mut().filter(|_| has_servers) {
+        if let Some(standing) = state.standing.as_mut()
+            && has_servers
+        {
             standing.reads_until = standing.reads_until.max(reads_until);
             standing.polled_until = standing.polled_until.max(until);
             standing.is_cut_off = is_cut_off;
@@ -259,7 +269,7 @@ impl Poller {
                 let answers = posts.iter().map(|post| post.answers(self.overdue.get()));
                 standing.reached.polled = (watchers
                     .iter()
-                    .map(|it| it.server.address.to_string())
+                    .map(|watcher| watcher.server.address.to_string())
                     .zip(answers))
                 .collect();
             }
@@ -300,7 +310,8 @@ impl Poller {
     }
 
     async fn watch(self: Rc<Self>, watcher: Rc<Watcher>) {
-        let (mut link, mut was_prompt) = (None, false);
+        let mut link = None;
+        let mut was_prompt = false;
         loop {
             let began = clock::now();
             watcher.post.borrow_mut().begin(began);
@@ -363,13 +374,16 @@ impl Poller {
     /// Builds this router's entry for the shared item: its pending deletes and its heartbeat. `None` if the
     /// other routers do not need it.
     fn line(&self) -> Option<Line> {
-        let (cluster, now) = (&self.cluster, clock::now());
-        let (statement, is_out_of_touch) = (cluster.statement(), cluster.is_out_of_touch(now));
+        let cluster = &self.cluster;
+        let now = clock::now();
+        let statement = cluster.statement();
+        let is_out_of_touch = cluster.is_out_of_touch(now);
         let exchange = cluster.exchange.borrow();
         if !is_out_of_touch && !exchange.needs_line(now) {
             return None;
         }
-        let (mut heartbeat, second) = (self.heartbeat.borrow_mut(), (now - cluster.started).as_secs());
+        let mut heartbeat = self.heartbeat.borrow_mut();
+        let second = (now - cluster.started).as_secs();
         if exchange.needs_heartbeat(&cluster.ledger.state.lock(), now) {
             heartbeat.prolong(second);
         }
@@ -407,10 +421,8 @@ impl Poller {
         let outcome = self.exchange_lines(&mut link).await?;
         self.share_records(watcher, &mut link).await?;
         if let (Some(bulletin), Some(copy)) = (self.cluster.ledger.bulletin.get(), &mut link.bulletin) {
-            let (server, key) = (
-                watcher.server.address.to_string(),
-                own_items::lasting::coordinator_of(&self.key),
-            );
+            let server = watcher.server.address.to_string();
+            let key = own_items::lasting::coordinator_of(&self.key);
             match copy
                 .refresh(&**bulletin, &mut link.connection, (&server, &key))
                 .await
@@ -425,7 +437,8 @@ impl Poller {
 
     /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
     async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
-        let (cluster, key) = (&self.cluster, own_items::lasting::in_force_of(&self.key));
+        let cluster = &self.cluster;
+        let key = own_items::lasting::in_force_of(&self.key);
         let lacks_records = cluster.ledger.lacks_records.load(Ordering::Relaxed);
         if cluster.renewed.get().is_none() || lacks_records {
             if cluster.is_out_of_touch(clock::now()) || cluster.started + polls::LEASE <= clock::now() {
@@ -472,7 +485,8 @@ impl Poller {
     }
 
     async fn exchange_lines(&self, link: &mut Link) -> io::Result<Outcome> {
-        let (cluster, mut had_line) = (&self.cluster, true);
+        let cluster = &self.cluster;
+        let mut had_line = true;
         let process = &cluster.membership.process;
         for _ in 0..shared_item::TRIES {
             let began = clock::now();
@@ -495,7 +509,8 @@ impl Poller {
                 break;
             }
             // The copy is outdated after this write, and also if another router writes first.
-            let (found, mut lines) = (link.item.take(), std::mem::take(lines));
+            let found = link.item.take();
+            let mut lines = std::mem::take(lines);
             lines.remove(process);
             lines.retain(|process, _| cluster.exchange.borrow().keeps_line(process, began));
             let wrote = line.as_ref().map(|line| line.statement.version);

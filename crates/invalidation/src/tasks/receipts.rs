@@ -166,7 +166,8 @@ fn queue_write(connection: &mut Connection, name: &str, ttl_seconds: u32) {
 /// Queues a delete of the item with the cas unique `cas`, or else a read of its cas unique. Returns false if no
 /// request can name the key.
 fn queue_meta(connection: &mut Connection, key: &[u8], cas: Option<u64>) -> bool {
-    let (mut scratch, mut wire) = (Base64Scratch::new(), BytesMut::new());
+    let mut scratch = Base64Scratch::new();
+    let mut wire = BytesMut::new();
     let key = Key::new(key).ok();
     let Some(key) = key.and_then(|key| MetaKey::sendable(key, &mut scratch).ok()) else {
         return false;

@@ -77,7 +77,8 @@ impl Ledger {
 
     /// The write whose owners get the next ping.
     fn next_watched(&self, last: Option<SlowWrite>) -> Option<SlowWrite> {
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         let reported = state.slow_write.take();
         if state.aside.is_some() {
             return last;

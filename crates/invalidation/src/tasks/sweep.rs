@@ -243,7 +243,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         if self.kind != Some(Kind::Node) {
             sleep(WHOLE_SECOND).await;
         }
-        let (delay, noreply) = (None, false);
+        let delay = None;
+        let noreply = false;
         let mut connection = (self.connect)().await?;
         let reply = connection
             .ask(&Request::FlushAll(FlushAll { delay, noreply }))
@@ -278,7 +279,8 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         {
             return self.delete_listed(list, &mut deleting, receipts).await;
         }
-        let (mut all, mut was_clean) = (0, false);
+        let mut all = 0;
+        let mut was_clean = false;
         for round in 0..LISTS_MAX {
             let list = KeyList::begin(&mut listing).await?;
             let deleted = self.delete_listed(list, &mut deleting, receipts).await?;
@@ -312,13 +314,15 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
     ) -> Result<u64, InspectError> {
         let is_due = |line: &[u8]| listed_key(line).is_some_and(|key| self.is_due(&key));
         list.read_ahead(self.lists_folder, is_due).await?;
-        let (mut batch, mut deleted) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut deleted = 0;
         loop {
             let line = list.next().await?;
             let key = line.as_ref().and_then(|line| listed_key(line));
             batch.extend(key.filter(|key| self.is_due(key)));
             if batch.len() == BATCH || line.is_none() && !batch.is_empty() {
-                let (began, keys) = (clock::now(), Vec::from_iter(batch.iter().map(Vec::as_slice)));
+                let began = clock::now();
+                let keys = Vec::from_iter(batch.iter().map(Vec::as_slice));
                 let mut rest = &keys[..];
                 while let Some((room, keys)) = self.window.next(&mut rest).await {
                     deleted += match receipts {

@@ -88,10 +88,12 @@ fn may_read(ledger: &Ledger, server: &str, key: &str) -> bool {
 
 /// Writes one server's file in format 1.
 fn write_format_1(directory: &Path, server: &str, keys: &[&str]) {
-    let (mut bytes, replica) = (Vec::new(), server.as_bytes());
+    let mut bytes = Vec::new();
+    let replica = server.as_bytes();
     Record::Of { replica }.write(&mut bytes);
     for (sequence, key) in (1..).zip(keys) {
-        let (since_unix, key) = (1, key.as_bytes());
+        let since_unix = 1;
+        let key = key.as_bytes();
         Record::Enqueued {
             sequence,
             since_unix,

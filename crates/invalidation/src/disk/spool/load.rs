@@ -97,7 +97,8 @@ pub(super) fn load_server(
                 }
             }
         }
-        let (path, length) = (path.clone(), used as u64);
+        let path = path.clone();
+        let length = used as u64;
         full.push(Segment {
             path,
             length,

@@ -76,10 +76,11 @@ pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
     move |source| {
         let user = rustix::process::geteuid().as_raw();
         // If the file's metadata cannot be read, use that of its directory.
-        let denied = path
-            .ancestors()
-            .filter(|_| source.kind() == io::ErrorKind::PermissionDenied);
-        let found = denied.filter_map(|path| path.metadata().ok()).next();
+        let found = if source.kind() == io::ErrorKind::PermissionDenied {
+            path.ancestors().find_map(|path| path.metadata().ok())
+        } else {
+            None
+        };
         match found.filter(|found| found.uid() != user) {
             Some(found) => SpoolError::Denied {
                 path,
@@ -104,7 +105,7 @@ pub(crate) fn if_possible(written: io::Result<()>) -> io::Result<()> {
 }
 
 impl Spool {
-    /// Opens and locks `folder`. Creates it if it does not exist. A full or read-only disk is no error.
+    /// Opens and locks `directory`. Creates it if it does not exist. A full or read-only disk is no error.
     pub(crate) fn open(files: &dyn Files, directory: &Path) -> Result<Self, SpoolError> {
         let path = directory.join("lock");
         let created = files.create_folder(directory).map_err(|error| (directory, error));

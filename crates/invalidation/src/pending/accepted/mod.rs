@@ -249,7 +249,10 @@ impl Acceptance {
             .as_ref()
             .or(self.own.as_ref())
             .map_or(0, |known| known.version);
-        let Some(stored) = stored.filter(|_| !host::without(host::Rule::RoutersShareContents)) else {
+        if host::without(host::Rule::RoutersShareContents) {
+            return false;
+        }
+        let Some(stored) = stored else {
             return false;
         };
         self.was_away &= stored.version < known;
@@ -260,7 +263,8 @@ impl Acceptance {
         match &self.own {
             Some(own) if own.is_same(&stored.identity) => {
                 stored.has_forked |= own.has_forked;
-                (stored.seen_unix, stored.seen_at) = (stored.seen_unix.max(own.seen_unix), own.seen_at);
+                stored.seen_unix = stored.seen_unix.max(own.seen_unix);
+                stored.seen_at = own.seen_at;
             }
             // A slow coordinator has only now recorded a process whose end this router has seen.
             Some(own) if self.edit == Edit::Identity && self.rival.is_none() && own.follows(&stored) => {
@@ -281,13 +285,18 @@ impl Acceptance {
             }
             None => self.learned_at = Some(now),
         }
-        (self.own, self.edit, self.rival) = (Some(stored), Edit::None, None);
+        self.own = Some(stored);
+        self.edit = Edit::None;
+        self.rival = None;
         true
     }
 
     /// What must be written to a record that has `stored`, if anything.
     pub(crate) fn to_record(&self, stored: Option<&Accepted>, unix_ms: u64) -> Option<Accepted> {
-        let own = self.own.as_ref().filter(|_| !self.is_disputed)?;
+        if self.is_disputed {
+            return None;
+        }
+        let own = self.own.as_ref()?;
         let stored = stored.map_or(0, |stored| stored.version);
         let version = match self.edit {
             _ if stored > own.version => return None,
@@ -365,7 +374,9 @@ impl Acceptance {
         if is_new {
             self.edit = Edit::Identity;
         }
-        (self.own, self.is_disputed, self.was_away) = (Some(accepted), false, false);
+        self.own = Some(accepted);
+        self.is_disputed = false;
+        self.was_away = false;
     }
 
     /// Declares the unknown contents to be the cluster's own, so that the next probe empties them.

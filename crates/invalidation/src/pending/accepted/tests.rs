@@ -44,7 +44,8 @@ fn see(router: &mut Acceptance, seen: &Sighting) -> Option<Verdict> {
 
 /// A router that has seen `first`, and the record that it has written.
 fn after(first: &Sighting) -> (Acceptance, Option<Accepted>) {
-    let (mut router, mut record) = (Acceptance::default(), None);
+    let mut router = Acceptance::default();
+    let mut record = None;
     see_at(&mut router, first, 1000);
     exchange(&mut router, &mut record);
     (router, record)
@@ -58,7 +59,8 @@ fn exchange(router: &mut Acceptance, record: &mut Option<Accepted>) {
 
 #[test]
 fn only_the_cluster_s_own_older_contents_are_emptied() {
-    let (a, m) = (node("a", 5, 800), memcached(7, 500));
+    let a = node("a", 5, 800);
+    let m = memcached(7, 500);
     let empty = Sighting {
         items: 1,
         ..memcached(9, 200)
@@ -133,7 +135,8 @@ fn a_router_judges_by_what_another_one_has_seen() {
 #[test]
 fn a_router_that_has_met_a_stranger_before_it_read_the_record_yields() {
     let (_, mut record) = after(&node("a", 5, 1));
-    let (mut router, stranger) = (Acceptance::default(), node("b", 9, 1));
+    let mut router = Acceptance::default();
+    let stranger = node("b", 9, 1);
     assert_eq!(see(&mut router, &stranger), None);
     exchange(&mut router, &mut record);
     assert!(router.is_disputed());
@@ -143,7 +146,8 @@ fn a_router_that_has_met_a_stranger_before_it_read_the_record_yields() {
 
 #[test]
 fn a_stranger_is_emptied_once_any_router_has_adopted_it() {
-    let ((mut router, mut record), stranger) = (after(&node("a", 5, 1)), node("b", 9, 1));
+    let (mut router, mut record) = after(&node("a", 5, 1));
+    let stranger = node("b", 9, 1);
     assert_eq!(see(&mut router, &stranger), Some(Unknown));
     exchange(&mut router, &mut record);
     let mut other = Acceptance::default();
