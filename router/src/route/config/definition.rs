@@ -111,7 +111,7 @@ fn tls_of(server: &Server, known: &[Listed], recorded: Option<&Settings>) -> Opt
     };
     if let Some(tls) = own
         .map(|own| own.tls)
-        .or(recorded.map(|it| it.tls))
+        .or(recorded.map(|recorded| recorded.tls))
         .or_else(replaced)
     {
         return tls;
@@ -121,7 +121,7 @@ fn tls_of(server: &Server, known: &[Listed], recorded: Option<&Settings>) -> Opt
         Listed::Several { tls, .. } => *tls,
     });
     let first = all.next()?;
-    first.filter(|_| all.all(|tls| tls == first))
+    if all.all(|tls| tls == first) { first } else { None }
 }
 
 impl ServerList {
@@ -238,7 +238,10 @@ impl Definition {
     pub(crate) fn with_list(self, pool: &str, list: ServerList) -> Self {
         let length = self.pool(pool).iter().flat_map(entries).count();
         let tagged = |entry: &String| {
-            let name = name_of(Listed::read(entry).ok()).filter(|_| length != list.servers.len())?;
+            if length == list.servers.len() {
+                return None;
+            }
+            let name = name_of(Listed::read(entry).ok())?;
             let labels = [("tags".to_owned(), Value::from(name))].into_iter().collect();
             Some(Settings { tls: None, labels })
         };
@@ -251,15 +254,19 @@ impl Definition {
         let names = Vec::from_iter(list.servers.iter().map(|entry| name_of(Listed::read(entry).ok())));
         let before = Vec::from_iter(self.pool(pool).iter().flat_map(entries).map(name_of));
         let has_others = BTreeSet::from_iter(&names) != BTreeSet::from_iter(&before);
-        for key in LABELS.into_iter().filter(|_| has_others) {
-            let versions = self.versions(pool).rev();
-            let known = BTreeMap::from_iter(versions.flat_map(|fields| labels_by_name(&fields, key)));
-            let labels = names.iter().enumerate().map(|(place, name)| {
-                let recorded = || (*recorded.get(place)?)?.labels.get(key);
-                known.get(name.as_ref()?).or_else(recorded).cloned()
-            });
-            if let Some(labels) = labels.collect::<Option<_>>().filter(|_| !known.is_empty()) {
-                self.state(pool).labels.insert(key, labels);
+        if has_others {
+            for key in LABELS {
+                let versions = self.versions(pool).rev();
+                let known = BTreeMap::from_iter(versions.flat_map(|fields| labels_by_name(&fields, key)));
+                let labels = names.iter().enumerate().map(|(place, name)| {
+                    let recorded = || (*recorded.get(place)?)?.labels.get(key);
+                    known.get(name.as_ref()?).or_else(recorded).cloned()
+                });
+                if !known.is_empty()
+                    && let Some(labels) = labels.collect::<Option<_>>()
+                {
+                    self.state(pool).labels.insert(key, labels);
+                }
             }
         }
         self.state(pool).list = Some(list);
@@ -304,9 +311,12 @@ impl Definition {
         };
         let written = |server: &Server| {
             let name = (server.name != server.address).then(|| format!("{}=", server.name));
-            let security = match tls_of(server, &known, recorded(server))
-                .filter(|_| !server.address.starts_with("unix:"))
-            {
+            let tls = if server.address.starts_with("unix:") {
+                None
+            } else {
+                tls_of(server, &known, recorded(server))
+            };
+            let security = match tls {
                 Some(true) => ":ascii:tls",
                 Some(false) => ":ascii:plain",
                 None => "",

@@ -108,7 +108,8 @@ impl<'v> Checker<'v> {
         if let Some(tags) = &settings.tags
             && tags.len() != pool.names.len()
         {
-            let (tags, servers) = (tags.len(), pool.names.len());
+            let tags = tags.len();
+            let servers = pool.names.len();
             let why = format!(
                 "{tags} tags for {servers} servers: change the servers and their tags together, in the configuration file"
             );
@@ -132,7 +133,11 @@ impl<'v> Checker<'v> {
         self.placed
             .insert(pool.name.clone(), (settings.clone(), pool.topology(&settings)));
         // Keep connections to ejected servers, so that a probe can bring them back.
-        let out = self.live.ejected.get(&pool.name).filter(|_| pool.eject.is_some());
+        let out = if pool.eject.is_some() {
+            self.live.ejected.get(&pool.name)
+        } else {
+            None
+        };
         let is_out = |place: &usize| out.is_some_and(|out| out.contains(&pool.servers[*place].name));
         let (away, here): (Vec<usize>, Vec<usize>) = (0..pool.servers.len()).partition(is_out);
         let probed = picked(&pool.blueprints, &away);

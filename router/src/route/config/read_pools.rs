@@ -127,8 +127,11 @@ impl<'v> Checker<'v> {
         let has_other_way = given.copies.is_some_and(|replicas| replicas.0 > 1)
             || self.backed_up.contains(name)
             || self.regions.routers.contains(name);
-        let long = (defaults.long_timeout)
-            .filter(|_| !has_other_way && far.is_none() && given.server_timeout.is_none());
+        let long = if !has_other_way && far.is_none() && given.server_timeout.is_none() {
+            defaults.long_timeout
+        } else {
+            None
+        };
         self.long_waiting.extend(long.map(|_| name.to_owned()));
         let (tls, tls_if_written) = self.tls_of(given.tls.clone())?;
         Ok(PoolDefaults {
@@ -206,9 +209,12 @@ impl<'v> Checker<'v> {
             );
             self.add_warning("copies", why);
         }
-        let (announced, mut zones) = (found.announced(), Vec::new());
-        let (mut names, mut blueprints) = (Vec::new(), Vec::new());
-        let (mut servers, mut server_domains) = (Vec::new(), Vec::new());
+        let announced = found.announced();
+        let mut zones = Vec::new();
+        let mut names = Vec::new();
+        let mut blueprints = Vec::new();
+        let mut servers = Vec::new();
+        let mut server_domains = Vec::new();
         for (listed, domain) in found.all.into_iter().zip(domains) {
             let route = match listed {
                 Listing::Server(server, zone) => {

@@ -202,10 +202,11 @@ impl<'v> Checker<'v> {
         let tls = wanted.then(|| {
             let tls = alike.tls.as_ref().unwrap_or(&alike.tls_if_written);
             let of_pool = || {
-                alike
-                    .certified
-                    .clone()
-                    .filter(|_| literal(found.address.host()).is_some())
+                if literal(found.address.host()).is_some() {
+                    alike.certified.clone()
+                } else {
+                    None
+                }
             };
             ServerTls {
                 name: tls.name.clone().or(found.certified).or_else(of_pool),

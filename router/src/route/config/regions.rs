@@ -133,7 +133,11 @@ fn prefixed_pool(handle: &Value) -> Option<&str> {
     let is_plain = prefix.len() <= PREFIX_MAX_BYTES && prefix.iter().all(u8::is_ascii_graphic);
     let is_meant = kind(handle) == "ModifyKeyRoute"
         && has_only(handle, &["type", "name", "target", "set_routing_prefix"]);
-    plain_pool(&handle["target"]).filter(|_| is_plain && is_meant)
+    if is_plain && is_meant {
+        plain_pool(&handle["target"])
+    } else {
+        None
+    }
 }
 
 /// Which requests reach a place in the routes.
@@ -166,7 +170,9 @@ impl<'v> Uses<'v> {
     }
 
     fn note_names(&mut self, value: &'v Value) {
-        if let Some(name) = value["name"].as_str().filter(|_| !kind(value).is_empty()) {
+        if let Some(name) = value["name"].as_str()
+            && !kind(value).is_empty()
+        {
             self.named.insert(name, value);
         }
         let inner = value.as_object().into_iter().flat_map(Map::values);
@@ -174,7 +180,8 @@ impl<'v> Uses<'v> {
     }
 
     fn visit(&mut self, value: &'v Value, reach: Reach, depth: usize) {
-        let (below, depth) = (reach.min(Reach::Writes), depth + 1);
+        let below = reach.min(Reach::Writes);
+        let depth = depth + 1;
         match value {
             _ if depth > DEPTH_MAX => {}
             Value::String(text) => match self.named.get(text.trim()) {
@@ -184,7 +191,9 @@ impl<'v> Uses<'v> {
                 _ => self.other.extend(text.rsplit('|').next().map(str::trim)),
             },
             Value::Array(items) => items.iter().for_each(|item| self.visit(item, below, depth)),
-            _ if let Some(pool) = prefixed_pool(value).filter(|_| reach == Reach::BackgroundWrites) => {
+            _ if reach == Reach::BackgroundWrites
+                && let Some(pool) = prefixed_pool(value) =>
+            {
                 self.queued.insert(pool);
             }
             Value::Object(fields) => {
@@ -255,7 +264,8 @@ mod tests {
         let to = |pool: &str| json!({"type": "ModifyKeyRoute", "set_routing_prefix": "/a/b/", "target": format!("PoolRoute|{pool}")});
         let all = |kind: &str, other: Value| json!({"type": kind, "children": ["PoolRoute|here", other]});
         let on = |op: &str, route: Value, default: &str| json!({"type": "OperationSelectorRoute", "default_policy": default, "operation_policies": {op: route}});
-        let (here, initial) = ("PoolRoute|here", |other| all("AllInitialRoute", other));
+        let here = "PoolRoute|here";
+        let initial = |other| all("AllInitialRoute", other);
         let mut with_suffix = to("there");
         with_suffix["set_key_suffix"] = "x".into();
         for (route, expected) in [

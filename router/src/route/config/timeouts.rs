@@ -19,7 +19,8 @@ impl LocalityTimeouts {
     /// routing prefix.
     pub(super) fn to(self, region: &str, cluster: &str, own: &str) -> Option<Duration> {
         let mut parts = own.split('/').skip(1);
-        let (own_region, own_cluster) = (parts.next()?, parts.next()?);
+        let own_region = parts.next()?;
+        let own_cluster = parts.next()?;
         let timeout = match (region == own_region, cluster == own_cluster) {
             (true, true) => self.within_cluster,
             (true, false) => self.cross_cluster,

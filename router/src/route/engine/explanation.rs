@@ -63,7 +63,8 @@ impl Explanation {
         };
         let missed = ReplyRef::encoded(Kind::Miss, protocol::encode::response::END);
         let mut detached = None;
-        let (mut memo, mut last) = (0, None);
+        let mut memo = 0;
+        let mut last = None;
         for tried in 0..CHILDREN_MAX {
             let mut step = |last, memo: &mut u64| {
                 let mut cx = RouteContext {
@@ -79,7 +80,8 @@ impl Explanation {
                 *memo = cx.memo;
                 step
             };
-            let (before, mut next) = (memo, step(last, &mut memo));
+            let before = memo;
+            let mut next = step(last, &mut memo);
             if last.is_some() && matches!(next, Step::Accept) {
                 memo = before;
                 next = step(Some(missed), &mut memo);
@@ -117,7 +119,8 @@ impl Explanation {
         if !self.places.contains(&place) {
             self.places.push(place);
         }
-        let (name, address) = (&destination.name, destination.address.to_string());
+        let name = &destination.name;
+        let address = destination.address.to_string();
         if *name == address {
             self.line(name);
         } else {

@@ -166,7 +166,8 @@ impl Blueprint {
     /// Calls `visit` with each effect of this route and of those below it, and with the nearest label. A route that
     /// several others name comes once.
     pub(crate) fn visit<'b>(&'b self, visit: &mut impl FnMut(Option<&'b str>, &'b Effect)) {
-        let (mut visited, mut open) = (ahash::AHashSet::new(), vec![(self, None)]);
+        let mut visited = ahash::AHashSet::new();
+        let mut open = vec![(self, None)];
         while let Some((route, outer)) = open.pop() {
             let label = route.label().or(outer);
             if visited.insert(route.identity()) {

@@ -40,7 +40,8 @@ impl<J, R> Default for KeyQueues<J, R> {
 
 impl<J, R> KeyQueues<J, R> {
     pub(crate) fn join<'q>(&'q self, key: &'q Bytes, job: J, cx: &TaskContext) -> Place<'q, J, R> {
-        let (result, waker) = (Mutex::default(), cx.remote_waker());
+        let result = Mutex::default();
+        let waker = cx.remote_waker();
         let own = Arc::new(Waiter { job, result, waker });
         let mut queues = self.0.lock();
         queues.entry(key.clone()).or_default().push_back(Arc::clone(&own));
@@ -90,7 +91,8 @@ impl<J, R> Place<'_, J, R> {
 
     /// Gives the first of `waiting` their results, and returns this task's own.
     pub(crate) fn answer(&self, waiting: &[Arc<Waiter<J, R>>], results: Vec<R>) -> Option<R> {
-        let (mut queues, answered) = (self.queues.0.lock(), results.len());
+        let mut queues = self.queues.0.lock();
+        let answered = results.len();
         for (waiter, result) in waiting.iter().zip(results) {
             *waiter.result.lock() = Some(result);
             if let Some(line) = queues.get_mut(self.key) {

@@ -270,7 +270,8 @@ impl RequestTable {
                 }
                 _ => return key,
             };
-            (key, to) = (request.map(|request| &request.key).or(key), above);
+            key = request.map(|request| &request.key).or(key);
+            to = above;
         }
     }
 
@@ -457,7 +458,8 @@ pub(crate) fn begin<C: RequestSink>(
             }
         };
         if let Err((error, gets)) = sent {
-            let (watching, failure) = (watch.map(|(handle, _)| handle), ReplyRef::Failed { error, gets });
+            let watching = watch.map(|(handle, _)| handle);
+            let failure = ReplyRef::Failed { error, gets };
             not_sent(sink, watching, failure, request, (to, quiet), &mut detached);
         }
     } else if let Step::Attempt(child, attempt) = step
@@ -522,7 +524,8 @@ pub(crate) fn resume_attempt<C: RequestSink>(
     request: &RequestRef<'_>,
     whom: (ReplyTo, bool),
 ) {
-    let (base, mut detached) = (sink.calls().frames.len(), None);
+    let base = sink.calls().frames.len();
+    let mut detached = None;
     let at = At { here, tried: 1, memo };
     back(sink, base, (at, Last::There(reply)), request, whom, &mut detached);
     if let Some(detached) = detached {
@@ -534,7 +537,8 @@ pub(crate) fn resume_attempt<C: RequestSink>(
 /// delete to [all children that may hold the key](super::Route::holders).
 #[cold]
 fn begin_own<C: RequestSink>(sink: &mut C, handle: &Handle, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
-    let (base, mut detached) = (sink.calls().frames.len(), None);
+    let base = sink.calls().frames.len();
+    let mut detached = None;
     back(
         sink,
         base,
@@ -876,7 +880,8 @@ pub(crate) fn begin_task<C: RequestSink>(
         conclude(sink, &RequestRef::from(&request), (to, quiet), Some(busy));
         return None;
     }
-    let (worker, subrequests) = (Rc::clone(&calls.worker), Rc::default());
+    let worker = Rc::clone(&calls.worker);
+    let subrequests = Rc::default();
     let client = sink.client(to);
     let origin = sink.origin(to);
     let id = sink.calls().tasks.insert_with(|id| {
@@ -971,7 +976,8 @@ fn poll<C: RequestSink>(sink: &mut C, id: TaskId) {
     match polled {
         Ok(Poll::Pending) => {
             if let Some(task) = calls.tasks.get_mut(id) {
-                (task.answer, task.has_run) = (Some(answer), true);
+                task.answer = Some(answer);
+                task.has_run = true;
                 if has_joined_line {
                     let to = task.to;
                     sink.joined_line(to);

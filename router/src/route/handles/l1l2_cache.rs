@@ -236,7 +236,10 @@ impl Route for RefreshRoute {
             let is_negative = known
                 .meta_flag(b'f')
                 .is_some_and(|flags| flags & u64::from(NEGATIVE) != 0);
-            let Some(cas) = known.meta_flag(b'c').filter(|_| is_negative) else {
+            if !is_negative {
+                return known;
+            }
+            let Some(cas) = known.meta_flag(b'c') else {
                 return known;
             };
             let l2 = fetch(&self.l2, &request, &cx).await;

@@ -158,7 +158,11 @@ impl L1L2SizeSplitRoute {
                 let found = self.large(&sentinel.data, &gets, &cx).await.ok();
                 let is_current =
                     found.is_some_and(|(_, l2_cas)| request.cas_compared() == Some(unique(l1_cas, l2_cas)));
-                request.with_cas_compared(l1_cas).filter(|_| is_current)
+                if is_current {
+                    request.with_cas_compared(l1_cas)
+                } else {
+                    None
+                }
             }
             _ => None,
         };
@@ -198,7 +202,10 @@ impl L1L2SizeSplitRoute {
 /// The content of the sentinel, if an `mg` has found one.
 fn alias_in(reply: &Reply) -> Option<&[u8]> {
     let is_sentinel = reply.meta_client_flags()? & SENTINEL != 0;
-    reply.as_ref().value().filter(|_| is_sentinel)
+    if !is_sentinel {
+        return None;
+    }
+    reply.as_ref().value()
 }
 
 /// The cas unique that clients see for a large value. It has 53 bits, because PHP and JavaScript keep it in a float.
@@ -271,11 +278,9 @@ mod tests {
             play("set k 1 9 4~abcd~", &[], &["SERVER_ERROR no~"]),
             "b: set k 1 9 4~abcd~\n=> SERVER_ERROR no~"
         );
-        let (sentinel, value, cas) = (
-            "VALUE k 33 0 7~~END~",
-            "VALUE k 1 4 8~abcd~END~",
-            super::unique(7, 8),
-        );
+        let sentinel = "VALUE k 33 0 7~~END~";
+        let value = "VALUE k 1 4 8~abcd~END~";
+        let cas = super::unique(7, 8);
         assert_eq!(
             play("gets k~", &[sentinel], &[value]),
             format!("a: gets k~\nb: gets k~\n=> VALUE k 1 4 {cas}~abcd~END~")

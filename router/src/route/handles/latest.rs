@@ -36,7 +36,8 @@ pub(crate) fn build(LatestRoute { children, latest }: LatestRoute, checker: &mut
 pub(crate) fn over(children: Vec<Blueprint>, latest: Latest, checker: &mut Checker<'_>) -> Built {
     // Sort by the hash of (host, child index, salt), highest first. Each host gets its own order, which is
     // stable when children are appended or dropped from the end.
-    let (host, salt) = (checker.host_id(), &latest.salt);
+    let host = checker.host_id();
+    let salt = &latest.salt;
     let mut order: Vec<(u32, Blueprint)> = children
         .iter()
         .cloned()

@@ -82,10 +82,8 @@ fn blueprint(target: Blueprint, limit: MissLimit, name: &str, checker: &Checker<
     let last_values = limit.serve_stale().map(|_| guard.last_values());
     let watcher = format!("limiter at {name}");
     let defaults = checker.defaults();
-    let (epoch, write_time) = (
-        checker.epoch,
-        defaults.long_timeout.unwrap_or(defaults.server_timeout),
-    );
+    let epoch = checker.epoch;
+    let write_time = defaults.long_timeout.unwrap_or(defaults.server_timeout);
     let effect = match last_values {
         None => Effect::to(&target),
         Some(_) => Effect::to(&target).remembers(name).breaks(
@@ -206,7 +204,9 @@ impl LeaseRoute {
         read.is_storable = false;
         // Failures return immediately, so a pipelining client would look as if it had finished its previous
         // database read. Only the parts of one request need to be recognised.
-        read.connection = read.connection.filter(|_| read.part_of.is_some());
+        if read.part_of.is_none() {
+            read.connection = None;
+        }
         read.is_in_turn = false;
         let level = || self.limit.level_without_server(&request.key);
         let Some(wait) = self.guard.missed(self.worker.unix_us(), read, level) else {
@@ -253,7 +253,8 @@ impl LeaseRoute {
 
     /// Updates the values kept for `serve_stale`. Called when a request starts and when its reply arrives.
     fn note(&self, values: &LastValues, cx: &mut RouteContext<'_>) {
-        let (op, key) = (cx.request.op, cx.request.key);
+        let op = cx.request.op;
+        let key = cx.request.key;
         match cx.last {
             _ if cx.explains => {}
             // Any command other than a plain read drops the value saved for `serve_stale`. That includes
@@ -275,7 +276,11 @@ impl LeaseRoute {
     fn last_value(&self, request: &OwnedRequest) -> Option<Bytes> {
         let (values, age_max) = self.last_values.as_ref().zip(self.limit.serve_stale())?;
         let value = values.get(&request.key, request.op, age_max, self.now());
-        value.filter(|_| is_plain(request.op, request.expect) && !request.needs_server)
+        if is_plain(request.op, request.expect) && !request.needs_server {
+            value
+        } else {
+            None
+        }
     }
 
     fn stale(&self, bytes: Bytes) -> Reply {
@@ -313,7 +318,9 @@ impl LeaseRoute {
             let own = own.map(|origin| self.connection_id(origin));
             self.guard.is_taken(self.worker.unix_us(), &request.key, own)
         };
-        if let Some(value) = self.last_value(&request).filter(|_| is_taken()) {
+        if let Some(value) = self.last_value(&request)
+            && is_taken()
+        {
             return self.stale(value);
         }
         if let Some(wait) = wait.or_else(|| self.missing(&[&request.key], cx.origin)) {
@@ -335,7 +342,8 @@ impl LeaseRoute {
     /// inlined, so that hits stay cheap.
     #[inline(never)]
     fn decide<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let (op, key) = (cx.request.op, cx.request.key);
+        let op = cx.request.op;
+        let key = cx.request.key;
         if let Some(values) = &self.last_values {
             self.note(values, cx);
         }

@@ -84,7 +84,8 @@ pub(crate) fn build(settings: ModifyKey, checker: &mut Checker<'_>) -> Built {
     changes.adds_prefix |= change.routing_prefix.is_some() || !change.ensure.is_empty();
     changes.adds_suffix |= !change.suffix.is_empty();
     if change.in_place || change.replace.is_some() {
-        let (old, new) = (change.replace.clone(), change.ensure.clone());
+        let old = change.replace.clone();
+        let new = change.ensure.clone();
         changes.replacements.push(Replacement { old, new });
     }
     let only_adds = change.routing_prefix.is_none() && change.replace.is_none() && !change.in_place;

@@ -179,7 +179,9 @@ impl Route for NearCacheRoute {
         if self.worker.reloads.is_under_way() && !host::without(host::Rule::ReloadRemembersWrites) {
             return Step::Forward(&self.target);
         }
-        if let Some(bytes) = self.kept(key).filter(|_| !cx.request.needs_server()) {
+        if let Some(bytes) = self.kept(key)
+            && !cx.request.needs_server()
+        {
             cx.worker.counters.near_hits.add(u64::from(!cx.explains));
             return Step::Reply(Reply::encoded(Kind::Hit, bytes));
         }

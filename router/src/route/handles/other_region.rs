@@ -47,7 +47,8 @@ impl Route for OtherRegion {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let (is_kept, waker) = (Arc::new(AtomicBool::new(false)), cx.remote_waker());
+        let is_kept = Arc::new(AtomicBool::new(false));
+        let waker = cx.remote_waker();
         let flag = Arc::clone(&is_kept);
         let ack = Ack::new(move |_| {
             if !flag.swap(true, Ordering::AcqRel) {
@@ -68,7 +69,8 @@ impl Route for OtherRegion {
     }
 
     fn about(&self, _request: &RequestRef<'_>, _into: &mut Explanation) -> Option<Cow<'static, str>> {
-        let (pool, prefix) = (&self.pool, self.prefix.escape_ascii());
+        let pool = &self.pool;
+        let prefix = self.prefix.escape_ascii();
         Some(format!("another region: queued for a router of pool {pool}, with the prefix {prefix}").into())
     }
 }

@@ -103,7 +103,10 @@ impl Route for ReadAfterRoute {
         let is_get = request.op.is_get();
         // A get that was sampled for the statistics of stale reads has its reply. Record it if it was a hit.
         if let Some(reply) = cx.last {
-            if let Some(sample) = Sample::of(request.key).filter(|_| reply.is_hit() && !cx.explains) {
+            if let Some(sample) = Sample::of(request.key)
+                && reply.is_hit()
+                && !cx.explains
+            {
                 self.positions.sampler.hit(sample, reply.value());
             }
             return Step::Accept;

@@ -43,11 +43,13 @@ pub(crate) fn blueprint(
     source: Prefixes,
     defaults: &Defaults,
 ) -> Blueprint {
-    let (unknown, own_prefix) = (defaults.unknown_prefix, defaults.route_prefix.clone());
+    let unknown = defaults.unknown_prefix;
+    let own_prefix = defaults.route_prefix.clone();
     if prefixed.is_empty() && unknown == UnknownPrefix::PartOfTheKey {
         return default;
     }
-    let (mut names, mut routes) = (vec!["no routing prefix".to_owned()], vec![default.clone()]);
+    let mut names = vec!["no routing prefix".to_owned()];
+    let mut routes = vec![default.clone()];
     let mut known = AHashSet::from([default.identity()]);
     for (prefix, route) in prefixed
         .iter()
@@ -229,7 +231,8 @@ impl Route for RootRoute {
 
     /// Handles a write for several routes. A delete that the router issued itself waits for all of them.
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        let (is_own, mut asked) = (RequestRef::from(&request).is_own_delete(), Vec::new());
+        let is_own = RequestRef::from(&request).is_own_delete();
+        let mut asked = Vec::new();
         let (length, routes) = self.prefixed(&request.key).unwrap_or_default();
         for (stripped, (place, route)) in strip(&request, length)
             .iter()

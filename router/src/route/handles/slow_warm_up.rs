@@ -93,7 +93,8 @@ impl Spared {
     fn count(&self, hit: bool) {
         let (mut hits, mut gets) = self.gets.get();
         if gets >= self.settings.min_requests.get().saturating_mul(WINDOW) {
-            (hits, gets) = (hits / 2, gets / 2);
+            hits /= 2;
+            gets /= 2;
         }
         self.gets.set((hits + u32::from(hit), gets + 1));
     }

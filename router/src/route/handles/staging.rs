@@ -58,8 +58,9 @@ impl StagingRoute {
 
 impl Route for StagingRoute {
     fn step<'r>(&'r self, cx: &mut RouteContext<'_>) -> Step<'r> {
-        let (op, Some(reply)) = (cx.request.op, cx.last) else {
-            return match cx.request.op {
+        let op = cx.request.op;
+        let Some(reply) = cx.last else {
+            return match op {
                 Op::Delete => Step::Task,
                 _ => Step::Try(&self.warm),
             };

@@ -87,7 +87,8 @@ impl Pool {
 
     /// The statement of a route that chooses among the pool's servers by the ring with this index.
     pub(crate) fn effect(&self, ring: Option<usize>) -> Effect {
-        let (name, servers) = (self.name.clone(), self.blueprints());
+        let name = self.name.clone();
+        let servers = self.blueprints();
         Effect::Pool { name, ring, servers }
     }
 
@@ -165,7 +166,10 @@ impl PoolView {
 
     /// The pool's ring, if all routes place keys the same way.
     pub(crate) fn ring(&self) -> Option<&Arc<KeyRing>> {
-        let (first, others) = self.rings.split_first().filter(|_| self.usage != Usage::Listed)?;
+        if self.usage == Usage::Listed {
+            return None;
+        }
+        let (first, others) = self.rings.split_first()?;
         others.iter().all(|ring| ring.is_same(first)).then_some(first)
     }
 

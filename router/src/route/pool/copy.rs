@@ -118,10 +118,13 @@ impl Placeholder {
         value: Option<&Value>,
         cx: &TaskContext,
     ) -> Option<OwnedRequest> {
-        value
-            .filter(|_| self.is_good(cx))
-            .and_then(|value| request.store_under(self.cas, value))
-            .or_else(|| request.give_back(self.cas))
+        if let Some(value) = value
+            && self.is_good(cx)
+            && let Some(store) = request.store_under(self.cas, value)
+        {
+            return Some(store);
+        }
+        request.give_back(self.cas)
     }
 
     /// The placeholder, given that it lies on `server`. Connections to other servers that have closed so far do not
@@ -165,8 +168,16 @@ impl Found {
     /// Returns the value to store as the copy. It expires at `exptime` if given, otherwise with the original.
     /// Returns `None` if the original is stale, or if its TTL is needed but is unknown or has run out.
     pub(crate) fn value(&self, exptime: Option<Exptime>) -> Option<Value> {
-        let until = || self.item.exptime(unix()).filter(|_| self.tells_ttl);
-        let exptime = exptime.filter(|_| !self.item.is_stale).or_else(until)?;
+        let exptime = match exptime {
+            Some(exptime) if !self.item.is_stale => exptime,
+            _ => {
+                let until = self.item.exptime(unix())?;
+                if !self.tells_ttl {
+                    return None;
+                }
+                until
+            }
+        };
         Some((self.item.flags, exptime, self.item.data.clone()))
     }
 }
@@ -208,7 +219,10 @@ pub(crate) async fn without_placeholder(
     if !reply.as_ref().may_be_placeholder() {
         return reply;
     }
-    let Some(peek) = request.peek().filter(|_| request.expect == ReplyFormat::MetaGet) else {
+    if request.expect != ReplyFormat::MetaGet {
+        return Reply::nothing(request);
+    }
+    let Some(peek) = request.peek() else {
         return Reply::nothing(request);
     };
     let flags = cx.ask(at, &Rc::new(peek)).await.meta_flag(b'f');
@@ -277,15 +291,18 @@ impl PastPlaceholders {
     /// Runs a `replace`, `append` or `prepend` only on an item that it has seen. A placeholder can appear at any moment, and
     /// would become a value if something were appended to it.
     async fn change(&self, request: &Rc<OwnedRequest>, cx: &TaskContext) -> Reply {
-        let (mut refused_cas, mut seen_placeholder) = (None, None);
+        let mut refused_cas = None;
+        let mut seen_placeholder = None;
         for (number, read) in (1..=CHANGE_TRIES).zip(std::iter::from_fn(|| request.read_metadata())) {
             let gutter_requests = cx.worker().gutter_requests.get();
             let found = cx.ask(&self.target, &Rc::new(read)).await;
             // A replicated write claims the key on a replica while the item exists. Only a write waits for its end.
             // The last try is exempt, because an unguarded change would turn the placeholder into a value.
-            let placeholder = found
-                .meta_flag(b'c')
-                .filter(|_| found.is_placeholder() && number < CHANGE_TRIES);
+            let placeholder = if found.is_placeholder() && number < CHANGE_TRIES {
+                found.meta_flag(b'c')
+            } else {
+                None
+            };
             let is_new_placeholder =
                 placeholder.is_some() && std::mem::replace(&mut seen_placeholder, placeholder) != placeholder;
             if is_new_placeholder || found.is_miss() && cx.worker().gutter_requests.get() != gutter_requests {

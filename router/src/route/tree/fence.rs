@@ -33,7 +33,8 @@ pub(super) fn blueprint(routes: Blueprint, fenced: AHashSet<Address>) -> Bluepri
     Blueprint::new(Effect::to(&routes), move |builder| {
         let mut route = builder.once(&routes);
         if !fenced.is_empty() && !host::without(host::Rule::ScatteredPoolsAreFenced) {
-            let (fenced, until) = (Arc::clone(&fenced), clock::now() + TIMEOUT);
+            let fenced = Arc::clone(&fenced);
+            let until = clock::now() + TIMEOUT;
             route = Rc::new(FenceRoute {
                 routes: route,
                 fenced,

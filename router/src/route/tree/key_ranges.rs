@@ -34,7 +34,8 @@ impl KeyRanges {
             .map(|prefix| Self::beginning_with(prefix.as_bytes()));
         let mut borders = Vec::from_iter(ranges.chain([Self::all()]).flat_map(|range| range.0));
         borders.sort();
-        let (mut sets, mut open) = (vec![Self::default(); prefixes.len() + 1], None);
+        let mut sets = vec![Self::default(); prefixes.len() + 1];
+        let mut open = None;
         for border in borders {
             let mut lengths = lengths.range(..=border.len()).rev();
             let longest = lengths.find_map(|length| places.get(&border[..*length]));
@@ -58,12 +59,11 @@ impl KeyRanges {
 
     /// The same keys with `prefix` before each.
     pub(crate) fn behind(&self, prefix: &[u8]) -> Self {
-        let borders = self.0.iter().map(|border| [prefix, border].concat());
-        Self(
-            borders
-                .chain(end_of(prefix).filter(|_| self.0.len() % 2 == 1))
-                .collect(),
-        )
+        let mut borders = Vec::from_iter(self.0.iter().map(|border| [prefix, border].concat()));
+        if self.0.len() % 2 == 1 {
+            borders.extend(end_of(prefix));
+        }
+        Self(borders)
     }
 
     /// The keys for which the weights of the sets that have them add up to at least `least`.
@@ -73,7 +73,8 @@ impl KeyRanges {
         let mut steps = Vec::from_iter(sets.into_iter().flat_map(steps_of));
         // The borders of each set are in order, and this sort only merges such runs.
         steps.sort_by_key(|(border, _)| *border);
-        let (mut borders, mut sum) = (Vec::new(), 0);
+        let mut borders = Vec::new();
+        let mut sum = 0;
         for at_border in steps.chunk_by(|one, next| one.0 == next.0) {
             let step: i64 = at_border.iter().map(|(_, step)| step).sum();
             if (sum >= least) != (sum + step >= least) {

@@ -203,7 +203,8 @@ impl Config {
             .map(|(pool, rings)| (pool.clone(), names(rings)))
             .collect();
         let mut ways = usage::of_pools(&root);
-        let (regions, distant_pools) = (regions.take_from(&mut pools), regions.distant);
+        let other_regions = regions.take_from(&mut pools);
+        let distant_pools = regions.distant;
         let pools = pools.into_iter().map(|(name, pool)| {
             let pool = live
                 .pinned
@@ -231,7 +232,7 @@ impl Config {
             mixed: mixed(&pools),
             pools,
             replicated,
-            regions,
+            regions: other_regions,
             distant_pools,
             zone,
             queries,
@@ -279,7 +280,10 @@ impl Config {
 
     /// What these routes keep, with the options of this router.
     pub(crate) fn promises(&self) -> &Promises {
-        let (root, pools, definition, setup) = (&self.root, &self.pools, &self.definition, self.setup);
+        let root = &self.root;
+        let pools = &self.pools;
+        let definition = &self.definition;
+        let setup = self.setup;
         self.promises.get_or_init(|| {
             promises::Routes {
                 root,
@@ -408,7 +412,8 @@ fn read_root(source: &Value, checker: &mut Checker<'_>) -> Result<Blueprint, Con
     };
     checker.key_changes.strips_routing_prefix =
         !prefixed.is_empty() || checker.defaults().unknown_prefix != UnknownPrefix::PartOfTheKey;
-    let (defaults, live) = (checker.defaults(), checker.live);
+    let defaults = checker.defaults();
+    let live = checker.live;
     let fenced = checker
         .pools
         .values()

@@ -28,7 +28,8 @@ impl<'c> Neighbours<'c> {
     pub(super) fn of(&self, view: &PoolView) -> impl Iterator<Item = &'c PoolView> + use<'c> {
         let servers = view.pool.servers.iter();
         let places = servers.filter_map(|server| self.places.get(&server.address));
-        let (places, pools) = (BTreeSet::from_iter(places.flatten().copied()), self.pools);
+        let places = BTreeSet::from_iter(places.flatten().copied());
+        let pools = self.pools;
         places.into_iter().map(move |place| &pools[place])
     }
 }

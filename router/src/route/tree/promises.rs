@@ -54,7 +54,8 @@ pub(super) struct Routes<'c> {
 
 impl Routes<'_> {
     pub(super) fn promises(&self) -> Promises {
-        let (mut promises, neighbours) = (Promises::default(), Neighbours::new(self.pools));
+        let mut promises = Promises::default();
+        let neighbours = Neighbours::new(self.pools);
         let Findings {
             unreached,
             read_pools,
@@ -84,13 +85,12 @@ impl Routes<'_> {
         }
         for view in self.pools {
             let is_read = read_pools.contains(&view.pool.name);
-            promises.fresh.extend(
-                self.lets_old_values_in(view)
-                    .filter(|_| is_read || view.pool.has_routes()),
-            );
-            promises
-                .warm
-                .extend(self.changes_cold(view, &neighbours).filter(|_| is_read));
+            if is_read || view.pool.has_routes() {
+                promises.fresh.extend(self.lets_old_values_in(view));
+            }
+            if is_read {
+                promises.warm.extend(self.changes_cold(view, &neighbours));
+            }
         }
         if !self.setup.has_state {
             let why = "the router has no --state, so a restart forgets its pending deletes and its membership changes";
@@ -162,10 +162,8 @@ impl Routes<'_> {
 }
 
 fn of_unreached(unreached: Unreached) -> Reason {
-    let (reader, write) = (
-        unreached.label.as_deref().unwrap_or("a get"),
-        unreached.write.name(),
-    );
+    let reader = unreached.label.as_deref().unwrap_or("a get");
+    let write = unreached.write.name();
     let reads = match &unreached.pool {
         Some(pool) => format!("{reader} reads servers of pool {pool}"),
         None => format!("{reader} keeps values in the router"),

@@ -78,10 +78,10 @@ impl Place {
     /// The pool, and what has become of the key. Where these are equal, a key names the same item.
     fn item(&self) -> Option<(&str, Vec<&Rc<str>>)> {
         let changes = self.changes.iter().filter(|change| !change.starts_with(HASHES));
-        Some((
-            self.pool.as_deref().filter(|_| self.servers != Servers::Memory)?,
-            changes.collect(),
-        ))
+        if self.servers == Servers::Memory {
+            return None;
+        }
+        Some((self.pool.as_deref()?, changes.collect()))
     }
 }
 
@@ -158,7 +158,7 @@ impl Reach {
                 Vec::from_iter(
                     these
                         .iter()
-                        .filter(|it| those.iter().any(|other| other.covers(it)))
+                        .filter(|this| those.iter().any(|other| other.covers(this)))
                         .cloned(),
                 )
             };
@@ -193,7 +193,8 @@ impl Reach {
     fn within(self, pool: &Rc<str>, servers: Servers) -> Self {
         self.edited(|place| {
             if place.servers == Servers::Enclosing {
-                (place.pool, place.servers) = (Some(Rc::clone(pool)), servers);
+                place.pool = Some(Rc::clone(pool));
+                place.servers = servers;
             }
         })
     }
@@ -235,7 +236,8 @@ impl Search<'_> {
         }
         let mut reach = self.effect(route.effect());
         if reach.possible.len().max(reach.certain.len()) > PLACES_MAX {
-            (self.is_too_large, reach) = (true, Reach::default());
+            self.is_too_large = true;
+            reach = Reach::default();
         }
         if let Effect::InStep(children) = route.effect() {
             let leads_somewhere = |child: &&Blueprint| {
@@ -273,12 +275,11 @@ impl Search<'_> {
 
     /// A list has all servers of a pool or none, so a write to each of its `children` reaches the whole pool.
     fn whole_pools(&self, children: &[Blueprint]) -> Reach {
-        let pools = BTreeSet::from_iter(
-            children
-                .iter()
-                .filter_map(Blueprint::member_of)
-                .filter(|_| !self.op.is_get()),
-        );
+        let pools = if self.op.is_get() {
+            BTreeSet::new()
+        } else {
+            BTreeSet::from_iter(children.iter().filter_map(Blueprint::member_of))
+        };
         Reach::all(
             pools
                 .into_iter()
@@ -508,7 +509,12 @@ impl Findings {
                         let mut place = read.0.clone();
                         place.choices.extend(written.choices.clone());
                         if !write.is_certain(&place) {
-                            self.add(read, *op, Some([reader, writer]).filter(|_| reader != writer));
+                            let pair = if reader != writer {
+                                Some([reader, writer])
+                            } else {
+                                None
+                            };
+                            self.add(read, *op, pair);
                         }
                     }
                 }
@@ -528,7 +534,9 @@ pub(super) fn examine<'c>(
     let others = Op::ALL
         .into_iter()
         .filter(|op| !op.ignores_item() && *op != Op::Touch);
-    let (mut all, mut prefixed, mut findings) = (Commands::default(), Vec::new(), Findings::default());
+    let mut all = Commands::default();
+    let mut prefixed = Vec::new();
+    let mut findings = Findings::default();
     for op in [Op::Set, Op::Delete].into_iter().chain(others) {
         let mut search = Search {
             op,
@@ -549,9 +557,9 @@ pub(super) fn examine<'c>(
             prefixed[number].1.add(op, reach);
         }
         let stores = !op.is_get() && op != Op::Delete;
-        findings
-            .in_step
-            .extend(search.in_step.into_iter().filter(|_| stores));
+        if stores {
+            findings.in_step.extend(search.in_step);
+        }
     }
     all.limit_failovers(&all.direct().cloned().collect());
     for read @ (place, _) in &all.reads {

@@ -165,7 +165,8 @@ fn tried(source: &Value) -> Option<String> {
 
 #[test]
 fn any_unusual_value_works_or_is_rejected_with_its_path() {
-    let (mut refused, mut panicked) = (0, Vec::new());
+    let mut refused = 0;
+    let mut panicked = Vec::new();
     let mut try_it = |broken: &Value| match std::panic::catch_unwind(|| tried(broken)) {
         Ok(complaint) => refused += usize::from(complaint.is_some()),
         Err(_) => panicked.push(broken["route"].to_string()),

@@ -146,14 +146,18 @@ impl Ways {
 /// `None` unless the list has only servers, and each of them once.
 fn of_all(pool: &Pool) -> Option<Arc<KeyRing>> {
     let distinct = AHashSet::from_iter(pool.servers.iter().map(|server| &server.address));
+    if distinct.len() != pool.names.len() {
+        return None;
+    }
     let ring = KeyRing::of_all(&pool.servers, pool.zones.clone()).ok();
-    ring.filter(|_| distinct.len() == pool.names.len()).map(Arc::new)
+    ring.map(Arc::new)
 }
 
 /// The ring that gives all keys to one server.
 fn of_one(pool: &Pool, place: usize) -> Option<Arc<KeyRing>> {
+    let server = pool.servers.get(place)?;
     // Without a salt, this ring would equal that of a PoolRoute over one server, and the two would count as one.
-    let (server, salt) = (pool.servers.get(place)?, b"first".to_vec());
+    let salt = b"first".to_vec();
     let settings = HashSettings {
         salt,
         ..HashSettings::of(HashKind::Ch3)

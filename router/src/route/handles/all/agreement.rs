@@ -70,13 +70,18 @@ pub(super) async fn send(
     request: &Rc<OwnedRequest>,
     cx: &TaskContext,
 ) -> Reply {
-    if let (Pick::First, [first, others @ ..], true) = (pick, &**children, request.has_condition()) {
+    if let Pick::First = pick
+        && let [first, others @ ..] = &**children
+        && request.has_condition()
+    {
         let reply = cx.ask(first, request).await;
-        for other in others.iter().filter(|_| is_done(&reply)) {
-            if other.is_other_region() {
-                cx.ask(other, request).await;
-            } else {
-                cx.detach(&(Rc::new(TakeOrForget(Rc::clone(other))) as Handle), request);
+        if is_done(&reply) {
+            for other in others.iter() {
+                if other.is_other_region() {
+                    cx.ask(other, request).await;
+                } else {
+                    cx.detach(&(Rc::new(TakeOrForget(Rc::clone(other))) as Handle), request);
+                }
             }
         }
         return reply;
@@ -170,7 +175,8 @@ struct Write<'w> {
 impl Write<'_> {
     /// Answers when all children agree with the reply.
     async fn in_sync(&self, pick: Pick) -> Reply {
-        let (request, count) = (self.request, self.children.len());
+        let request = self.request;
+        let count = self.children.len();
         let mut replies = join_all(self.cx.ask_all(self.children, request)).await;
         if request.op == Op::Add {
             self.finish_race(&mut replies).await;
@@ -192,7 +198,11 @@ impl Write<'_> {
             _ => failures == 0,
         };
         let failures = Vec::from_iter(replies.iter().filter(|reply| reply.failed()).cloned());
-        let outcome = outcome.filter(|_| !failures.iter().any(is_hidden) || is_enough(failures.len()));
+        let outcome = if !failures.iter().any(is_hidden) || is_enough(failures.len()) {
+            outcome
+        } else {
+            None
+        };
         let reply = match outcome {
             Some(outcome) if is_enough(failures.len()) => outcome.clone(),
             _ => worst(failures).unwrap_or_else(|| Reply::nothing(request)),
@@ -233,12 +243,14 @@ impl Write<'_> {
         behind: &[usize],
         gets_failure: bool,
     ) -> Vec<Reply> {
-        let (request, cx) = (self.request, self.cx);
+        let request = self.request;
+        let cx = self.cx;
         let is_gone = lacks_item(request, outcome) || is_hidden(outcome) && request.op != Op::Add;
         // Children that have stored the value keep it, unless the client's reply says that nothing was stored.
         let stays =
             (is_done(outcome) || outcome.failed() && !is_hidden(outcome)) && replies.iter().any(is_done);
-        let (mut deleted, mut withdrawn) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut withdrawn = Vec::new();
         for (place, (child, reply)) in self.children.iter().zip(replies).enumerate() {
             let forgets = match is_done(reply) {
                 true if !stays && request.op == Op::Add => {
@@ -262,7 +274,8 @@ impl Write<'_> {
 
     /// Removes the value of a refused `add` from a child, unless another client has replaced it.
     async fn withdraw(&self, child: &Handle) -> Option<Reply> {
-        let (request, cx) = (self.request, self.cx);
+        let request = self.request;
+        let cx = self.cx;
         let (flags, _, data) = request.value()?;
         let read = |read: OwnedRequest| {
             let needs_server = true;
@@ -271,7 +284,8 @@ impl Write<'_> {
         let mut found = read(request.read_with_cas()?).await;
         let mut cas = found.meta_flag(b'c').filter(|cas| *cas != 0);
         if found.kind() == Kind::UnknownCommand {
-            (found, cas) = (read(request.get()?).await, None);
+            found = read(request.get()?).await;
+            cas = None;
         }
         let is_own = found
             .item()
@@ -311,7 +325,9 @@ impl Route for Late {
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
-            let (children, request, cx) = (&*self.children, &request, &cx);
+            let children = &*self.children;
+            let request = &request;
+            let cx = &cx;
             let replies = Vec::from_iter(self.replies.take().into_iter().flatten());
             let reply = self.reply.take().unwrap_or_else(|| Reply::nothing(request));
             let mut behind = counters::behind(children, &replies, request, cx).await;
@@ -368,7 +384,9 @@ impl Route for TakeOrForget {
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
         Box::pin(async move {
             let reply = cx.ask(&self.0, &request).await;
-            if let Some(delete) = request.delete().filter(|_| !is_done(&reply)) {
+            if let Some(delete) = request.delete()
+                && !is_done(&reply)
+            {
                 cx.ask(&self.0, &Rc::new(delete)).await;
             }
             reply

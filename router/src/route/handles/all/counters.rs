@@ -22,7 +22,10 @@ fn parse(digits: &[u8]) -> Option<u64> {
 
 /// The number in a reply to `incr`, `decr` or `ma`.
 pub(super) fn number(reply: &Reply) -> Option<u64> {
-    let bytes = reply.bytes().filter(|_| reply.kind() == Kind::Number)?;
+    if reply.kind() != Kind::Number {
+        return None;
+    }
+    let bytes = reply.bytes()?;
     parse(reply.as_ref().value().unwrap_or(bytes))
 }
 
@@ -57,14 +60,15 @@ pub(super) async fn behind(
         needs_server: true,
         ..read
     });
-    let (until, mut pause) = (cx.now().after(CATCHES_UP_WITHIN), PAUSES.0);
+    let until = cx.now().after(CATCHES_UP_WITHIN);
+    let mut pause = PAUSES.0;
     loop {
         let found = join_all(cx.ask_all(counted.iter().map(|place| &children[*place]), &read)).await;
         let value = |reply: &Reply| reply.as_ref().value().and_then(parse);
         // With increments and decrements at once, a child may never reach the goal.
         if found
             .iter()
-            .all(|it| value(it).is_some() && value(it) == value(&found[0]))
+            .all(|reply| value(reply).is_some() && value(reply) == value(&found[0]))
         {
             return Vec::new();
         }

@@ -89,8 +89,10 @@ async fn end_placeholder(at: Handle, request: Rc<OwnedRequest>, cx: TaskContext)
         return;
     };
     let found = cx.ask(&at, &Rc::new(look)).await;
-    let lease = found.meta_flag(b'c').filter(|_| found.is_placeholder());
-    if let Some(end) = lease.and_then(|lease| request.give_back(lease)) {
+    if found.is_placeholder()
+        && let Some(lease) = found.meta_flag(b'c')
+        && let Some(end) = request.give_back(lease)
+    {
         cx.ask(&at, &Rc::new(end)).await;
     }
 }

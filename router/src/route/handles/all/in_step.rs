@@ -65,8 +65,10 @@ fn blueprint(
     moving: &Arc<Moving>,
     in_sync: fn(Vec<Blueprint>) -> Blueprint,
 ) -> Blueprint {
-    let (old, moving) = (new.with_servers(&moving.servers), Arc::clone(moving));
-    let (joining, leaving) = (only_in(new, &old), only_in(&old, new));
+    let old = new.with_servers(&moving.servers);
+    let moving = Arc::clone(moving);
+    let joining = only_in(new, &old);
+    let leaving = only_in(&old, new);
     // A placeholder can stand at a joining server until the change is over.
     let guarded =
         new.servers
@@ -186,8 +188,10 @@ impl InStepRoute {
             self.send(&self.joining, request, cx).await?;
         } else if is_plain || is_done(&reply) || reply.failed() || reply.is_miss() {
             self.delete(&self.joining, request, cx).await?;
-            for side in self.joining.iter().filter(|_| self.phase == Phase::Pull) {
-                self.copy(&side.route, request, cx).await;
+            if self.phase == Phase::Pull {
+                for side in &self.joining {
+                    self.copy(&side.route, request, cx).await;
+                }
             }
         }
         Ok(reply)

@@ -21,7 +21,9 @@ impl Index {
         }
         let text = std::str::from_utf8(data).ok()?;
         let mut parts = text.split('-');
-        let (version, chunks, suffix) = (parts.next()?, parts.next()?, parts.next()?);
+        let version = parts.next()?;
+        let chunks = parts.next()?;
+        let suffix = parts.next()?;
         let chunks = chunks
             .parse()
             .ok()

@@ -76,10 +76,8 @@ fn peek_at(any: &OwnedRequest, [key, way]: &[Box<[u8]>; 2]) -> Option<Rc<OwnedRe
         .map_or((key.len(), &[][..]), |(hashed, prefix)| {
             ((*hashed).into(), prefix)
         });
-    (peek.hashed, peek.routing_prefix) = (
-        peek.key.slice(..hashed.min(key.len())),
-        Bytes::copy_from_slice(prefix),
-    );
+    peek.hashed = peek.key.slice(..hashed.min(key.len()));
+    peek.routing_prefix = Bytes::copy_from_slice(prefix);
     peek.from = FROM_ROUTER;
     Some(Rc::new(peek))
 }
@@ -123,14 +121,17 @@ impl Gutters {
                     .map(|(server, key)| (server.address.clone(), key.clone())),
             )
         };
-        let spared = spared
-            .filter(|_| self.overlap)
-            .and_then(|child| Some(places(child, &self.delete_for(child, request)?)));
+        let spared = match spared {
+            Some(child) if self.overlap => self
+                .delete_for(child, request)
+                .map(|delete| places(child, &delete)),
+            _ => None,
+        };
         let ask = |child: usize| {
             let delete = self.delete_for(child, request)?;
             let is_spared = spared
                 .as_ref()
-                .is_some_and(|spared| places(child, &delete).iter().all(|it| spared.contains(it)));
+                .is_some_and(|spared| places(child, &delete).iter().all(|place| spared.contains(place)));
             (!is_spared).then(|| (child, cx.ask(&self.children[child], &delete)))
         };
         let (children, asked): (Vec<_>, Vec<_>) = children.into_iter().filter_map(ask).unzip();

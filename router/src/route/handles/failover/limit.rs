@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn a_new_limit_does_not_fill_the_bucket() {
-        let (bucket, of) = (Bucket::default(), |burst| FailoverLimit { rate: 0.5, burst });
+        let bucket = Bucket::default();
+        let of = |burst| FailoverLimit { rate: 0.5, burst };
         let allowed = |limit: FailoverLimit| (0..9).filter(|_| limit.allows(&bucket)).count();
         assert_eq!([of(4.0), of(4.0), of(6.0)].map(allowed), [4, 0, 0]);
         (0..8).for_each(|_| of(2.0).request(&bucket));

@@ -137,7 +137,8 @@ fn with_lifetime(
         return Ok(children.into_iter().next().unwrap_or_else(null::blueprint));
     }
     checker.failovers.add_route(lifetime);
-    let (all_routes, overlap) = (Arc::clone(&checker.failovers), do_overlap(&children, checker));
+    let all_routes = Arc::clone(&checker.failovers);
+    let overlap = do_overlap(&children, checker);
     let fans_out: Arc<[bool]> = children.iter().map(fans_out).collect();
     let versions = Arc::clone(&checker.live.failover_writes);
     let bucket = format!("failover limit at {}", checker.path());
@@ -320,8 +321,10 @@ impl FailoverRoute {
         // A failure to return to the client in place of the last child's reply, if that child was never sent
         // the request or its reply would hide a worse failure.
         let mut preferred: Option<(usize, Reply)> = None;
-        // The children that have failed, without and with a pending delete of the key.
-        let (mut behind, mut forgetting) = (Vec::new(), Vec::new());
+        // The children that have failed without a pending delete of the key.
+        let mut behind = Vec::new();
+        // The children that have failed with one.
+        let mut forgetting = Vec::new();
         let answer = loop {
             if let Some((child, failed)) = &last {
                 // Each further child would wait just as long for the other routers.
@@ -417,7 +420,9 @@ impl Route for FailoverRoute {
                 return Step::Task;
             }
             self.gutters.tidy_if_due(cx);
-            if let Some(limit) = self.settings.limit.as_ref().filter(|_| !cx.explains) {
+            if let Some(limit) = &self.settings.limit
+                && !cx.explains
+            {
                 limit.request(&self.bucket);
             }
             if !cx.request.op.is_get() && !cx.explains {

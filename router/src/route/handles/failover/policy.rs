@@ -153,7 +153,8 @@ impl Policy {
             PolicySettings::Rendezvous { tags } => {
                 let tags = order.tags.or(tags).unwrap_or_default();
                 if tags.len() + 1 != children {
-                    let (count, of) = (tags.len(), children.saturating_sub(1));
+                    let count = tags.len();
+                    let of = children.saturating_sub(1);
                     let why = format!("{count} \"tags\" for the {of} children behind the first");
                     return Err(ConfigError::here(why));
                 }
@@ -180,7 +181,10 @@ impl Policy {
             Order::ErrorList => {}
             Order::LeastFailures => order[1..].sort_by_key(|index| failures[*index].get()),
             Order::Deterministic(placement) => {
-                let chosen = chosen.filter(|_| !self.again).map(|place| place + 1);
+                let chosen = match chosen {
+                    Some(place) if !self.again => Some(place + 1),
+                    _ => None,
+                };
                 return Candidates {
                     left: self.max_tries.min(count),
                     order: Rest::Salted(Salted {

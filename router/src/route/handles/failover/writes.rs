@@ -153,7 +153,9 @@ impl FailoverRoute {
             }
         };
         let doubt = repeat.doubt.get().cloned();
-        if let Some(failure) = doubt.filter(|_| is_overtaken() || !matches!(request.op, Op::Set | Op::Add)) {
+        if let Some(failure) = doubt
+            && (is_overtaken() || !matches!(request.op, Op::Set | Op::Add))
+        {
             // The children lose the key, as if they had evicted it. A first child in doubt has its pending delete.
             let cleared = self
                 .clear(
@@ -255,8 +257,12 @@ impl FailoverRoute {
             return reply;
         }
         let keys = cx.gutter_keys();
-        let holder = Some(child).filter(|_| !has_failed);
-        let except = holder.filter(|child| *child > 0).map(|child| self.gutter(child));
+        let holder = if has_failed { None } else { Some(child) };
+        let except = if !has_failed && child > 0 {
+            Some(self.gutter(child))
+        } else {
+            None
+        };
         let found = keys.find(&request.key, except);
         let may_be_held = found.is_some() || self.gutters.may_hold_any_key();
         let must_delete = |other: &usize| {
@@ -353,7 +359,7 @@ impl FailoverRoute {
     }
 }
 
-/// Calls `begin`, and waits until it finishes its [`Ack`].
+/// Waits until the key of `write` is recorded on disk, for at most [`DISK_TIMEOUT`]. Returns false if it is not.
 async fn is_saved(write: &mut GutterWrite<'_>, cx: &TaskContext) -> bool {
     if write.waits() {
         let mut timeout = cx.sleep(DISK_TIMEOUT);

@@ -86,7 +86,8 @@ pub(crate) fn of_lease_route(
 }
 
 fn blueprint(target: Blueprint, plain: Blueprint, keys: Keys, checker: &Checker<'_>) -> Blueprint {
-    let (shared, positions) = (Arc::clone(&checker.live.markers), checker.live.positions.clone());
+    let shared = Arc::clone(&checker.live.markers);
+    let positions = checker.live.positions.clone();
     // A multiget reports its misses to only one handle, so this one watches only if no miss limiter does.
     let watches = checker.live.guards.is_empty();
     let watcher = format!("markers at {}", checker.path());
@@ -201,8 +202,11 @@ impl LateStoresRoute {
     }
 
     fn sample(&self, key: &[u8]) -> Option<(&Positions, Sample)> {
-        let positions = self.positions.as_deref();
-        Some((positions.filter(|_| self.is_of_rules())?, Sample::of(key)?))
+        let positions = self.positions.as_deref()?;
+        if !self.is_of_rules() {
+            return None;
+        }
+        Some((positions, Sample::of(key)?))
     }
 
     const fn is_of_rules(&self) -> bool {
@@ -215,7 +219,8 @@ impl LateStoresRoute {
     }
 
     fn expect_echo(&self, key: &[u8], connection: Connection) {
-        let (mut added, now) = (self.added.borrow_mut(), self.notes.now());
+        let mut added = self.added.borrow_mut();
+        let now = self.notes.now();
         if added.len() >= ADDED_KEYS_MAX {
             added.retain(|_, adders| adders.last().is_some_and(|(_, until)| now < *until));
             // Most of these keys were filled, so their echoes would hit and need no note.
@@ -231,7 +236,8 @@ impl LateStoresRoute {
 
     /// Whether this request is the first one after an `add` over its connection. The `add` is then forgotten.
     fn take_echo(&self, key: &[u8], connection: Connection) -> bool {
-        let (mut added, now) = (self.added.borrow_mut(), self.notes.now());
+        let mut added = self.added.borrow_mut();
+        let now = self.notes.now();
         let Some(adders) = added.get_mut(key) else {
             return false;
         };
@@ -256,7 +262,8 @@ impl LateStoresRoute {
 
     /// Finishes a get. `reply` is the target's miss, or `None` if the target has not been asked yet.
     async fn get(self: Rc<Self>, reply: Option<Reply>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
-        let (key, connection) = (self.bare(&request.key), self.connection(cx.client));
+        let key = self.bare(&request.key);
+        let connection = self.connection(cx.client);
         let (reply, event) = match reply {
             Some(reply) => (reply, Event::Miss(connection)),
             None => {
@@ -286,7 +293,8 @@ impl LateStoresRoute {
     }
 
     async fn store(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
-        let (key, connection) = (self.bare(&request.key), self.connection(cx.client));
+        let key = self.bare(&request.key);
+        let connection = self.connection(cx.client);
         let (Some(protection), Some(look), Some((flags, exptime, data))) = (
             self.protection(key),
             self.notes.look(key, request.from),
@@ -327,7 +335,9 @@ impl LateStoresRoute {
                     self.worker.counters.late_stores.add(1);
                     self.take_back(&request, &cx).await
                 } else {
-                    if let Some((positions, sample)) = self.sample(key).filter(|_| is_stored) {
+                    if let Some((positions, sample)) = self.sample(key)
+                        && is_stored
+                    {
                         let origin = match verdict {
                             Verdict::Unrelated => sampler::Origin::NoMiss,
                             Verdict::Fresh | Verdict::Likely if !is_overtaken => sampler::Origin::FreshMiss,
@@ -401,7 +411,8 @@ impl LateStoresRoute {
         // store may have come in between. A client's delete cannot be repeated like this: it may release a lock.
         let mark = self.notes.note(&look, Event::Change, protection.terms, &cx);
         let deleted = cx.ask(&self.target, &request);
-        let (noted, deleted) = (mark.await, deleted.await);
+        let noted = mark.await;
+        let deleted = deleted.await;
         if matches!(noted, Noted::NoMarker) || deleted.failed() {
             return deleted;
         }
@@ -433,7 +444,8 @@ impl LateStoresRoute {
         }
         // Only a meta command can take every key.
         let get = OwnedRequest::sample(Op::Get, b"key").peek()?.with_key(key)?;
-        let (delete, from) = (get.delete()?, FROM_ROUTER);
+        let delete = get.delete()?;
+        let from = FROM_ROUTER;
         let delete = OwnedRequest { from, ..delete };
         Some(cx.ask(&self.target, &Rc::new(delete)).await)
     }

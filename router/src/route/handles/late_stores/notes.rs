@@ -289,7 +289,8 @@ impl Notes {
         cx: &TaskContext,
     ) -> Result<Vec<Noted>, Noted> {
         let nonce = (host::random::u64() >> 32) as u32 | 1;
-        let (mut all, mut refused) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut refused = Vec::new();
         let mut written = None;
         let keep = |written: Option<(Entry, Option<u64>, bool)>| {
             if let Some((entry, before, was_lost)) = written {
@@ -306,7 +307,8 @@ impl Notes {
                 cx.sleep(Duration::from_millis(pause)).await;
             }
             // A backup that is made during the read would make the marker look lost.
-            let (mut known, ended) = (self.backup(look), cx.connections_ended());
+            let mut known = self.backup(look);
+            let ended = cx.connections_ended();
             let guess = (tried == 0)
                 .then(|| self.guess(look, events, known.is_some(), cx))
                 .flatten();
@@ -333,8 +335,10 @@ impl Notes {
                 return Err(Noted::NoMarker);
             }
             refused.extend((!is_guess).then_some(read.cas));
-            let (before, now) = (known.as_ref().map(|known| known.writer), self.now());
-            let (writer, found) = (read.next_writer(before, nonce, terms), read.birth());
+            let before = known.as_ref().map(|known| known.writer);
+            let now = self.now();
+            let writer = read.next_writer(before, nonce, terms);
+            let found = read.birth();
             let mut marker = read.marker;
             let lost = known.as_ref().filter(|known| !known.backup.birth.survives(found));
             lost.inspect(|lost| marker.restore(&lost.backup.marker, now, terms));
@@ -384,7 +388,8 @@ impl Notes {
             match reply.kind() {
                 Kind::Stored => {
                     keep(written);
-                    let (cas, writer) = (reply.meta_flag(b'c').filter(|cas| *cas != 0), writer.encode());
+                    let cas = reply.meta_flag(b'c').filter(|cas| *cas != 0);
+                    let writer = writer.encode();
                     self.remember(look, Read { marker, cas, writer }, ended);
                     return Ok(all);
                 }

@@ -25,7 +25,8 @@ pub(super) fn new_birth() -> Birth {
 
 impl Writer {
     pub(super) fn decode(number: u64) -> Self {
-        let (high, is_signed) = ((number >> 32) as u32, number >> 53 == SIGN);
+        let high = (number >> 32) as u32;
+        let is_signed = number >> 53 == SIGN;
         Self {
             birth: if is_signed {
                 Birth((high >> 1) % BIRTHS)

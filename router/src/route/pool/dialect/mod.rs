@@ -242,7 +242,8 @@ impl Lane {
         if reply.has_won_stale_item()
             && let Some(read) = request.read_metadata()
             && let item = cx.ask(direct, &Rc::new(read)).await
-            && let Some(cas) = item.meta_flag(b'c').filter(|_| item.meta_flag_is_there(b'X'))
+            && let Some(cas) = item.meta_flag(b'c')
+            && item.meta_flag_is_there(b'X')
         {
             // First try to keep the item's cas unique, which a client may hold. Older versions of memcached reject
             // that, so then retry without it.

@@ -69,8 +69,10 @@ impl Route for HashRoute {
         if let Some((bucket, keyspace)) = self.placing.bucket(key).zip(self.placing.keyspace()) {
             into.bucket(bucket, keyspace);
         }
-        let (what, hash) = (&self.what, self.placing.hash());
-        let (number, of) = (self.placing.owner(key) + 1, self.children.len());
+        let what = &self.what;
+        let hash = self.placing.hash();
+        let number = self.placing.owner(key) + 1;
+        let of = self.children.len();
         let part = match self.placing.bucket(key) {
             Some(bucket) => format!("bucket {bucket}"),
             None => format!("{:?}", self.placing.part(key).escape_ascii().to_string()),

@@ -19,8 +19,10 @@ impl Placing {
     /// Builds the mapping from keys to children. `topology` must list each child once.
     pub(crate) fn new(settings: &HashSettings, topology: &Topology) -> Result<Self, PlacementError> {
         let mut hashing = Hashing::default();
-        (hashing.salt, hashing.skip_prefix) = (settings.salt.clone(), settings.skip_prefix.clone());
-        (hashing.hash_tag, hashing.slots) = (settings.hash_tag, settings.copies);
+        hashing.salt = settings.salt.clone();
+        hashing.skip_prefix = settings.skip_prefix.clone();
+        hashing.hash_tag = settings.hash_tag;
+        hashing.slots = settings.copies;
         hashing.whole_key = settings.whole_key;
         hashing.buckets = settings.buckets.as_deref().cloned();
         Ok(Self {

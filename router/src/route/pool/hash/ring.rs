@@ -143,7 +143,12 @@ impl KeyRing {
             Replicas::Several(count) => Some(Owners::new(&servers, &named, count)),
             Replicas::All => Some(Owners::new(&servers, &[], servers.len())),
         };
-        self.places = (0..servers.len()).filter(|_| replicas == Replicas::All).collect();
+        let place_count = if replicas == Replicas::All {
+            servers.len()
+        } else {
+            0
+        };
+        self.places = (0..place_count).collect();
         Self {
             copies: replicas,
             zones,
@@ -223,7 +228,8 @@ impl KeyRing {
     /// Whether the server at `address` keeps all its keys when `next` replaces this ring. Returns false if that
     /// cannot be proved without checking every key.
     pub(crate) fn leaves_keys_to(&self, address: &Address, next: &Self) -> bool {
-        let (had, has) = (self.places_of(address), next.places_of(address));
+        let had = self.places_of(address);
+        let has = next.places_of(address);
         let has_same_places = self.places_alike(next) && had.iter().all(|place| has.contains(place));
         has_same_places || !has.is_empty() && (next.is_replicated() || self.only_takes_from(next))
     }
@@ -259,7 +265,11 @@ impl KeyRing {
     /// hashed.
     #[inline]
     pub(crate) fn leader(&self, key: &[u8], hashed: &[u8]) -> usize {
-        let owners = self.owners.as_ref().filter(|_| self.is_replicated());
+        let owners = if self.is_replicated() {
+            self.owners.as_ref()
+        } else {
+            None
+        };
         let best = owners.and_then(|owners| owners.best_of(key, &self.places));
         best.unwrap_or_else(|| self.placing.owner(hashed))
     }
@@ -286,7 +296,10 @@ impl KeyRing {
     /// indexes of that zone's servers.
     #[inline]
     pub(crate) fn owner_among(&self, key: &[u8], hashed: &[u8], zone: &[usize]) -> Option<usize> {
-        let owners = self.owners.as_ref().filter(|_| !zone.is_empty())?;
+        if zone.is_empty() {
+            return None;
+        }
+        let owners = self.owners.as_ref()?;
         if self.is_replicated() {
             return owners.best_of(key, zone);
         }

@@ -47,8 +47,10 @@ impl Copier {
         let deadline = cx.now().after(TIMEOUT);
         while cx.now() < deadline {
             let ended = cx.connections_ended();
-            let (at_old, at_new) = (Held::at(old, request, cx), Held::at(&self.new, request, cx));
-            let (at_old, at_new) = (at_old.await, at_new.await?);
+            let at_old = Held::at(old, request, cx);
+            let at_new = Held::at(&self.new, request, cx);
+            let at_old = at_old.await;
+            let at_new = at_new.await?;
             let placeholder = match (at_old, at_new) {
                 (Err(failure), _) => return Ok(AtOld::Unknown(Some(failure))),
                 // The new server may have been read before another request moved the item.
@@ -87,12 +89,15 @@ impl Copier {
     ) -> Result<Option<AtOld>, Reply> {
         let fetched = fetch(old, request, cx).await;
         let value = fetched.as_ref().ok().and_then(|found| found.value(None));
-        let end = value.as_ref().filter(|_| placeholder.is_good(cx));
-        let end = end.and_then(|value| request.store_copy(placeholder.cas(), value, None));
+        let end = match &value {
+            Some(value) if placeholder.is_good(cx) => request.store_copy(placeholder.cas(), value, None),
+            _ => None,
+        };
         let Some(end) = end.or_else(|| request.give_back(placeholder.cas())) else {
             return Ok(Some(AtOld::Only(Held::Nothing)));
         };
-        let (reply, counters) = (cx.ask(&self.new, &Rc::new(end)).await, &self.moving.counters);
+        let reply = cx.ask(&self.new, &Rc::new(end)).await;
+        let counters = &self.moving.counters;
         if reply.failed() {
             self.moving.lose_placeholder();
         }

@@ -141,9 +141,9 @@ impl TransitionRoute {
         };
         if reply.is_hit() {
             counters.old.fetch_add(1, Relaxed);
-            if let Some(peek) = request
-                .peek()
-                .filter(|_| request.op == Op::Get && !first.failed())
+            if let Some(peek) = request.peek()
+                && request.op == Op::Get
+                && !first.failed()
             {
                 cx.detach(&(Rc::clone(&self.copier) as Handle), &Rc::new(peek));
             }
@@ -260,7 +260,9 @@ impl TransitionRoute {
     /// costs a miss, but a lost marker would let an old value in.
     async fn store_marker(self: Rc<Self>, old: Handle, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {
         let reply = self.write(Rc::clone(&old), Rc::clone(&request), cx.clone()).await;
-        if let Some(copy) = request.as_set().filter(|_| reply.kind() == Kind::Stored) {
+        if let Some(copy) = request.as_set()
+            && reply.kind() == Kind::Stored
+        {
             cx.detach(&old, &Rc::new(copy));
         }
         reply
@@ -286,7 +288,9 @@ impl TransitionRoute {
             return self.overwrite(&old, &request, &cx).await;
         }
         // As in memcached, a failed set deletes the old value.
-        if let Some(delete) = request.delete().filter(|_| request.op == Op::Set) {
+        if let Some(delete) = request.delete()
+            && request.op == Op::Set
+        {
             self.overwrite(&old, &Rc::new(delete), &cx).await;
         }
         Reply::server_error("servers are being changed: try again")
@@ -353,7 +357,9 @@ impl Route for TransitionRoute {
                 let reply = Rc::clone(&self).read(old, first, again, cx.clone()).await;
                 // The old owner may be leaving the pool, so the hit is noted at the new one.
                 let new = self.new.chosen(&request.hashed).unwrap_or(0);
-                if let Some(new) = self.new_servers.get(new).filter(|_| reply.is_hit()) {
+                if let Some(new) = self.new_servers.get(new)
+                    && reply.is_hit()
+                {
                     (cx.worker()).count_get(&(&request).into(), new, |keys| &keys.later_hits);
                 }
                 reply

@@ -188,7 +188,8 @@ fn an_old_owner_that_fails_is_announced_before_the_new_one_is_written() {
 fn nothing_is_guessed_about_a_new_owner_that_fails() {
     for line in ["append k 0 0 1~x~", "incr k 1~", "add k 0 0 1~x~"] {
         for (beginning, are_over) in [("", true), ("ms k 0", false)] {
-            let ((tree, moving), mut nodes) = (tree_and_state(Phase::Pull), nodes(["5", "-"]));
+            let (tree, moving) = tree_and_state(Phase::Pull);
+            let mut nodes = nodes(["5", "-"]);
             let story = nodes.when("b", beginning, Then::Dies).play(&tree, &[line]);
             assert!(
                 story.ends_with("=> timeout") && nodes.value("a") == "5",

@@ -39,7 +39,8 @@ impl Nodes {
     pub(crate) fn ask(&mut self, server: &str, requests: &str) -> String {
         let start = || Process::start(cluster::spooky64(server.as_bytes()), unix(), None);
         let process = self.processes.entry(server.to_owned()).or_insert_with(start);
-        let (mut input, mut out) = (BytesMut::from(&*requests.replace('~', "\r\n")), BytesMut::new());
+        let mut input = BytesMut::from(&*requests.replace('~', "\r\n"));
+        let mut out = BytesMut::new();
         let mut connection = Connection::default();
         while process.serve(&mut connection, unix(), &mut input, &mut out) == Served::More
             && !input.is_empty()

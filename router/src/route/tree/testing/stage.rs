@@ -174,7 +174,9 @@ impl<'t, 's> TestCall<'t, 's> {
             let Some(sent) = self.sent.pop_front() else { break };
             busy = true;
             let said = self.says(&sent);
-            if let Some((pool, server, request)) = sent.attempt.filter(|_| !said.is_hit()) {
+            if let Some((pool, server, request)) = sent.attempt
+                && !said.is_hit()
+            {
                 let route = self.tree.worker.pool(pool).expect("the route of the pool");
                 let memo = route.after_attempt(&self.tree.account(server));
                 let request = RequestRef::from(&request);
@@ -201,7 +203,8 @@ impl<'t, 's> TestCall<'t, 's> {
     }
 
     fn says(&mut self, sent: &Sent) -> Reply {
-        let (name, wire) = (&sent.server, &sent.wire);
+        let name = &sent.server;
+        let wire = &sent.wire;
         self.story.push(format!("{name}: {wire}"));
         let says = match &mut self.script {
             Script::Replies(says) => *says,
