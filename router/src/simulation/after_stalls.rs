@@ -33,7 +33,8 @@ async fn freed_locks(world: &World, stall_ms: u32) -> usize {
         sleep(10 * MS).await;
         talk.ask(&format!("delete k{key}~"), 1).await;
         sleep(wakes_at.saturating_sub(elapsed())).await;
-        let (mut talk, add) = (Talk::with(world, 1).await, format!("add k{key} 0 0 1~x~"));
+        let mut talk = Talk::with(world, 1).await;
+        let add = format!("add k{key} 0 0 1~x~");
         while talk.ask(&add, 1).await.0 != ["STORED"] {
             assert!(elapsed() < wakes_at + SECOND, "k{key} stays blocked");
             sleep(2 * MS).await;
@@ -129,7 +130,8 @@ async fn lost_counters(world: &World, [first, second]: [(u32, u32); 2]) -> usize
     (0..2).for_each(|server| set_links(world, server, Link::Slow(3 * MS)));
     let is_over = Cell::new(false);
     let is_lost = async |key: u32| {
-        let (mut talk, mut last) = (Talk::with(world, key as usize % world.routers.len()).await, 0);
+        let mut talk = Talk::with(world, key as usize % world.routers.len()).await;
+        let mut last = 0;
         assert_eq!(talk.ask(&format!("set k{key} 0 0 1~0~"), 1).await.0, ["STORED"]);
         loop {
             sleep((20 + 2 * key) * MS).await;
@@ -199,7 +201,8 @@ async fn bad_counts(world: &World, server: usize) -> usize {
     let length = world.cluster.server_timeout + SECOND;
     let ends_at = elapsed() + length + SECOND;
     let count = async |key: u32, router: usize| {
-        let (mut talk, mut counts) = (Talk::with(world, router).await, Vec::new());
+        let mut talk = Talk::with(world, router).await;
+        let mut counts = Vec::new();
         talk.ask(&format!("add k{key} 0 0 1~0~"), 1).await;
         while elapsed() < ends_at {
             sleep((100 + 20 * key) * MS).await;
@@ -263,7 +266,8 @@ async fn missed_logins(world: &World, stall_ms: u32) -> usize {
         }
     };
     let read = async |key: u32| {
-        let (mut talk, mut missed) = (Talk::with(world, key as usize % world.routers.len()).await, 0);
+        let mut talk = Talk::with(world, key as usize % world.routers.len()).await;
+        let mut missed = 0;
         let request = [
             "get KEY~",
             "gets KEY~",

@@ -173,7 +173,8 @@ fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send()
             sleep(Duration::from_millis(3)).await;
             let world = world.clone();
             clients.spawn_local(async move {
-                let (mut talk, get) = (Talk::with(&world, 0).await, format!("get {PAGE}{}~", number % 90));
+                let mut talk = Talk::with(&world, 0).await;
+                let get = format!("get {PAGE}{}~", number % 90);
                 let reply = tokio::time::timeout(SECOND / 3, talk.ask(&get, 1)).await;
                 reply.is_ok_and(|(reply, _)| reply.len() == 3)
             });
@@ -209,10 +210,12 @@ fn a_change_over_a_slow_link_copies_every_item_and_leaves_the_clients_their_hits
             operator
                 .request(0, world.list(Some(0)), Way::Api, Duration::ZERO, Dice(0))
                 .await;
-            let (mut clients, mut dice) = (JoinSet::new(), Dice(0));
+            let mut clients = JoinSet::new();
+            let mut dice = Dice(0);
             for _ in 0..20 * 3 * gets_a_second {
                 sleep(SECOND / (3 * gets_a_second)).await;
-                let (world, get) = (world.clone(), format!("get {PAGE}{}~", dice.below(100)));
+                let world = world.clone();
+                let get = format!("get {PAGE}{}~", dice.below(100));
                 clients.spawn_local(async move { Talk::with(&world, 0).await.ask(&get, 1).await.0.len() });
             }
             sleep(60 * SECOND).await;

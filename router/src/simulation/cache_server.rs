@@ -62,8 +62,9 @@ fn now() -> UnixSeconds {
 }
 
 fn ask(process: &mut Process, request: &str) -> BytesMut {
-    let (mut connection, mut input, mut out) =
-        (Connection::default(), BytesMut::from(request), BytesMut::new());
+    let mut connection = Connection::default();
+    let mut input = BytesMut::from(request);
+    let mut out = BytesMut::new();
     while process.serve(&mut connection, now(), &mut input, &mut out) == Served::More && !input.is_empty() {}
     out
 }
@@ -135,7 +136,8 @@ impl CacheServer {
         start: impl FnOnce() -> Process,
         started: impl FnOnce(&Rc<Running>),
     ) -> impl Future<Output = ()> {
-        let (own, is_restart) = (self, elapsed() > FIRST_STARTS_WITHIN);
+        let own = self;
+        let is_restart = elapsed() > FIRST_STARTS_WITHIN;
         async move {
             own.process.replace(Some(start()));
             let running = Rc::new(Running {
@@ -189,7 +191,9 @@ impl CacheServer {
 
 impl Running {
     async fn serve(self: Rc<Self>, mut stream: Stream) {
-        let (mut connection, mut input, mut out) = (Connection::default(), BytesMut::new(), BytesMut::new());
+        let mut connection = Connection::default();
+        let mut input = BytesMut::new();
+        let mut out = BytesMut::new();
         // It changes only between two requests.
         let mut error = None::<ErrorReply>;
         loop {
@@ -314,7 +318,8 @@ impl Running {
                 ServerKind::Node | ServerKind::SavingNode => {}
             }
         }
-        let (is_stats, before) = (input.starts_with(b"stats\r\n"), out.len());
+        let is_stats = input.starts_with(b"stats\r\n");
+        let before = out.len();
         let is_list =
             self.kind == ServerKind::Memcached && input.starts_with(LIST) && !input.starts_with(EXACT_LIST);
         let mut process = self.server.process.borrow_mut();

@@ -65,7 +65,8 @@ impl Client {
         request: impl AsRef<[u8]>,
         read: impl AsyncFnOnce(Exchange<'_>) -> io::Result<T>,
     ) -> Option<T> {
-        let (world, router) = (&*self.world, self.router);
+        let world = &*self.world;
+        let router = self.router;
         let began = world.history.borrow_mut().now();
         let mut stream = self.stream.take()?;
         let exchange = async {
@@ -119,7 +120,8 @@ impl Client {
         while let missing @ 1.. = receive(&[]) {
             let read = async |exchange: Exchange<'_>| loop {
                 let bytes = exchange.stream.fill_buf().await?;
-                let (length, is_answered) = (bytes.len(), receive(bytes) < missing);
+                let length = bytes.len();
+                let is_answered = receive(bytes) < missing;
                 exchange.stream.consume(length);
                 match length {
                     0 => return Err(io::ErrorKind::UnexpectedEof.into()),

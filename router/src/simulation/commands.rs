@@ -56,8 +56,11 @@ impl Commands {
 
     /// Wakes the clients now and then, and often at the start of each phase of a change of servers.
     async fn conduct(self: Rc<Self>, mut dice: Dice) {
-        let (world, began) = (&self.world, elapsed());
-        let (mut phase, mut hurries, mut due) = (Phase::Steady, 0, began);
+        let world = &self.world;
+        let began = elapsed();
+        let mut phase = Phase::Steady;
+        let mut hurries = 0;
+        let mut due = began;
         while !world.is_over.get() {
             let running = (0..world.cluster.routers).find_map(|router| world.running(router));
             let (now, is_waiting) = running.map_or((phase, false), |running| {
@@ -65,7 +68,8 @@ impl Commands {
                 (progress.phase, progress.is_waiting)
             });
             if std::mem::replace(&mut phase, now) != now {
-                (hurries, due) = (4, elapsed());
+                hurries = 4;
+                due = elapsed();
             }
             if elapsed() < due {
                 let is_changing = hurries > 0 || is_waiting || phase != Phase::Steady;
@@ -77,10 +81,8 @@ impl Commands {
                 _ if elapsed() < began + BUSY_FOR => 600,
                 _ => 3000,
             };
-            (hurries, due) = (
-                usize::saturating_sub(hurries, 1),
-                elapsed() + dice.millis_up_to(pause_ms),
-            );
+            hurries = usize::saturating_sub(hurries, 1);
+            due = elapsed() + dice.millis_up_to(pause_ms);
             self.workload
                 .borrow_mut()
                 .shift_focus(&mut |limit| dice.below(limit));
@@ -89,7 +91,8 @@ impl Commands {
     }
 
     async fn work(self: Rc<Self>, router: usize, protocol: Protocol, mut dice: Dice) {
-        let (mut client, mut connection) = (Client::new(&self.world, router), None);
+        let mut client = Client::new(&self.world, router);
+        let mut connection = None;
         loop {
             self.start.notified().await;
             for _ in 0..=dice.below(ROUNDS_MAX) {
@@ -132,7 +135,8 @@ impl Commands {
 
     /// Checks the replies, and returns the situations that excuse wrong ones. The routes may not keep the promise Warm.
     pub(super) fn check(&self, plan: &Plan, is_warm: bool) -> Vec<Situation> {
-        let (situations, mut allowances) = (self.world.situations.borrow(), allowances(plan));
+        let situations = self.world.situations.borrow();
+        let mut allowances = allowances(plan);
         if !is_warm && plan.has(|what| matches!(what, What::List { .. } | What::SecondList { .. })) {
             allowances.faults = Faults::LoseItems;
         }

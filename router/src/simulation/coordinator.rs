@@ -181,7 +181,8 @@ impl Store for Client {
     }
 
     async fn watch(&self, prefix: &str, since: Revision) -> Result<(), StoreError> {
-        let (prefix, timeout) = (prefix.to_owned(), WATCH_MAX + REPLY_TIMEOUT);
+        let prefix = prefix.to_owned();
+        let timeout = WATCH_MAX + REPLY_TIMEOUT;
         self.call(timeout, async move |store| store.watch(&prefix, since).await)
             .await
     }

@@ -21,7 +21,8 @@ fn is_set_aside(world: &World) -> bool {
 impl Talk {
     /// Sets thirty keys to `value` again and again for `time`. Returns the time of the slowest set.
     async fn write_for(&mut self, time: Duration, value: char) -> Duration {
-        let (until, mut slowest) = (elapsed() + time, Duration::ZERO);
+        let until = elapsed() + time;
+        let mut slowest = Duration::ZERO;
         for key in (0..30).cycle().take_while(|_| elapsed() < until) {
             let (reply, took) = self.ask(&format!("set session:{key} 0 0 1~{value}~"), 1).await;
             assert_eq!(reply, ["STORED"]);
@@ -43,7 +44,8 @@ impl Talk {
 fn round_trips(cluster: Cluster, prefix: &'static str) -> String {
     in_cluster(cluster, async move |world| {
         (0..3).for_each(|server| set_links(&world, server, Link::Slow(ROUND_TRIP)));
-        let (mut talk, mut least) = (Talk::with(&world, 0).await, Vec::new());
+        let mut talk = Talk::with(&world, 0).await;
+        let mut least = Vec::new();
         for number in 901..910 {
             let key = format!("{prefix}{number}");
             let keys = String::from_iter((0..50).map(|more| format!(" {key}{more:02}")));

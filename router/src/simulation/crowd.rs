@@ -94,7 +94,8 @@ impl Crowd {
     }
 
     fn set(&self, number: usize, option: &str) -> String {
-        let (version, len_bytes) = (self.pages[number].version.get(), self.page_bytes);
+        let version = self.pages[number].version.get();
+        let len_bytes = self.page_bytes;
         let rest = "x".repeat(len_bytes - VERSION_DIGITS);
         format!("set {PAGE}{number} 0 0 {len_bytes}{option}~{version:0VERSION_DIGITS$}{rest}~")
     }
@@ -106,7 +107,8 @@ impl Crowd {
     }
 
     async fn connect(&self, number: usize) -> (usize, Talk) {
-        let (idle, router) = (self.idle.borrow_mut().pop(), number % self.world.cluster.routers);
+        let idle = self.idle.borrow_mut().pop();
+        let router = number % self.world.cluster.routers;
         match idle {
             Some(talk) => talk,
             None => (router, Talk::with(&self.world, router).await),
@@ -114,12 +116,11 @@ impl Crowd {
     }
 
     async fn read(self: Rc<Self>, number: usize) {
-        let (page, sent) = (&self.pages[number], elapsed());
-        let (oldest, was_gone, (router, mut talk)) = (
-            page.oldest.get(),
-            page.may_be_gone.get() || page.may_seem_old(),
-            self.connect(number).await,
-        );
+        let page = &self.pages[number];
+        let sent = elapsed();
+        let oldest = page.oldest.get();
+        let was_gone = page.may_be_gone.get() || page.may_seem_old();
+        let (router, mut talk) = self.connect(number).await;
         let reply = talk.ask(&format!("get {PAGE}{number}~"), 1).await.0;
         let version = reply
             .get(1)
@@ -136,7 +137,10 @@ impl Crowd {
                 format!("{PAGE}{number} has version {version} after {oldest}"),
             );
         }
-        if let Some(stores) = self.stores.filter(|_| version.is_none() && !page.is_edited.get()) {
+        if let Some(stores) = self.stores
+            && version.is_none()
+            && !page.is_edited.get()
+        {
             page.stores.update(|count| count + 1);
             sleep(DATABASE).await;
             match stores {
@@ -188,7 +192,8 @@ impl Crowd {
         clients: &mut JoinSet<()>,
         dice: &mut Dice,
     ) -> Range<Duration> {
-        let (began, mut edit_due) = (elapsed(), EDIT_EVERY);
+        let began = elapsed();
+        let mut edit_due = EDIT_EVERY;
         for due in (0..).map(|number| pause * number).take_while(|due| *due < lasts) {
             if began + due > elapsed() {
                 sleep(began + due - elapsed()).await;

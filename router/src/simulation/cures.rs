@@ -57,8 +57,11 @@ pub(super) async fn apply(world: Rc<World>) {
     let mut earlier = BTreeSet::new();
     while !world.is_over.get() {
         let routers = (0..world.cluster.routers).filter_map(|router| Some((router, world.running(router)?)));
-        let found = routers
-            .flat_map(|(router, running)| problems(&world, &running).into_iter().map(move |it| (router, it)));
+        let found = routers.flat_map(|(router, running)| {
+            problems(&world, &running)
+                .into_iter()
+                .map(move |problem| (router, problem))
+        });
         let mut found = BTreeSet::from_iter(found);
         if let Some((router, problem)) = found.intersection(&earlier).next().copied() {
             tracing::info!("the operator cures {problem:?}");

@@ -71,7 +71,8 @@ impl Overload {
     async fn write(&self, then: impl Fn(usize) -> String) -> usize {
         let mut clients = JoinSet::new();
         for page in WRITTEN {
-            let (mut talk, then) = (Talk::with(&self.0, 0).await, then(page));
+            let mut talk = Talk::with(&self.0, 0).await;
+            let then = then(page);
             clients.spawn_local(async move {
                 talk.ask(&format!("get {PAGE}{page}~"), 1).await;
                 let replies = then.matches('~').count() / 2 - then.matches("noreply").count();

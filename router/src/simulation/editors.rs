@@ -67,7 +67,8 @@ impl Editors {
     }
 
     async fn work(self: Rc<Self>, editor: usize, mut dice: Dice) {
-        let (cluster, until) = (&self.world.cluster, elapsed() + BUSY_FOR);
+        let cluster = &self.world.cluster;
+        let until = elapsed() + BUSY_FOR;
         let routers = cluster.routers - usize::from(cluster.idle_router.is_some());
         let mut clients = Vec::from_iter((0..routers).map(|router| Client::new(&self.world, router)));
         let key = |number: usize| format!("edited:{editor}:{number}");
@@ -129,7 +130,8 @@ impl Editors {
 
     /// Whether the value of the write `old` must be gone after the write `newer`.
     fn replaces(&self, newer: &Write, old: &Write) -> bool {
-        let (routers, situations) = (&self.world.routers, self.world.situations.borrow());
+        let routers = &self.world.routers;
+        let situations = self.world.situations.borrow();
         let was_killed = |write: &Write| routers[write.router].killed_at.get() >= Some(write.began);
         // After a power failure, a connection leads nowhere, and its client does not notice.
         let is_unread = routers[newer.router].stopped_at.get() >= Some(newer.connected_at);
@@ -154,25 +156,27 @@ impl Editors {
         let mut keys = Vec::from_iter(writes.iter().map(|write| &write.key[..]));
         keys.sort_unstable();
         keys.dedup();
-        for router in (0..self.world.cluster.routers).filter(|_| !keys.is_empty()) {
-            let mut client = Client::new(&self.world, router);
-            client.is_connected().await;
-            let is_last = |line: &str| line == "END" || line.contains("ERROR");
-            let lines = client
-                .lines(&format!("get {}\r\n", keys.join(" ")), is_last)
-                .await;
-            for number in lines
-                .iter()
-                .flatten()
-                .filter_map(|line| line.parse::<usize>().ok())
-            {
-                let old = &writes[number];
-                let mut later = writes[number + 1..].iter().filter(|newer| newer.key == old.key);
-                if let Some(newer) = later.find(|newer| self.replaces(newer, old)) {
-                    assert!(old.is_set);
-                    return Some(format!(
-                        "router {router} has the value of {old:?}, in spite of {newer:?}"
-                    ));
+        if !keys.is_empty() {
+            for router in 0..self.world.cluster.routers {
+                let mut client = Client::new(&self.world, router);
+                client.is_connected().await;
+                let is_last = |line: &str| line == "END" || line.contains("ERROR");
+                let lines = client
+                    .lines(&format!("get {}\r\n", keys.join(" ")), is_last)
+                    .await;
+                for number in lines
+                    .iter()
+                    .flatten()
+                    .filter_map(|line| line.parse::<usize>().ok())
+                {
+                    let old = &writes[number];
+                    let mut later = writes[number + 1..].iter().filter(|newer| newer.key == old.key);
+                    if let Some(newer) = later.find(|newer| self.replaces(newer, old)) {
+                        assert!(old.is_set);
+                        return Some(format!(
+                            "router {router} has the value of {old:?}, in spite of {newer:?}"
+                        ));
+                    }
                 }
             }
         }

@@ -169,8 +169,10 @@ impl Faults {
         mut dice: Dice,
     ) {
         let restart = async {
-            let (world, machine) = (&self.world, self.world.machine(process));
-            let (keeper, had_witness) = (world.keeper(), self.has_witness(process));
+            let world = &self.world;
+            let machine = self.world.machine(process);
+            let keeper = world.keeper();
+            let had_witness = self.has_witness(process);
             let has_saved = self.end(process, end, lasts).await;
             let ended = elapsed();
             let had_bad_disk = matches!(process, Process::Router(router) if self.has_bad_disk(router));
@@ -184,7 +186,8 @@ impl Faults {
                 Process::Server(server) => {
                     let saved = world.servers[server].saved.borrow();
                     items = match directory {
-                        Directory::Same => saved.last().filter(|_| has_saved).cloned(),
+                        Directory::Same if has_saved => saved.last().cloned(),
+                        Directory::Same => None,
                         Directory::Older => saved.get(dice.below(saved.len())).cloned(),
                         Directory::Empty | Directory::Copied => None,
                     };
@@ -298,7 +301,8 @@ impl Faults {
 
     /// Ends a process. Returns whether it has saved its items.
     async fn end(&self, process: Process, end: End, lasts: Duration) -> bool {
-        let (world, machine) = (&self.world, self.world.machine(process));
+        let world = &self.world;
+        let machine = self.world.machine(process);
         let mut has_saved = false;
         match (end, process) {
             (End::Orderly, Process::Router(router)) => {
@@ -373,10 +377,8 @@ impl Faults {
         spoiled: &[(Process, Process, Link)],
         lasts: Duration,
     ) {
-        let (own, left) = (
-            self.world.machine(process),
-            self.world.left_machines.borrow().clone(),
-        );
+        let own = self.world.machine(process);
+        let left = self.world.left_machines.borrow().clone();
         let set = |link| left.iter().for_each(|(_, machine)| own.set_link(*machine, link));
         set(link);
         self.spoil_links(spoiled, lasts).await;
@@ -391,10 +393,8 @@ impl Faults {
             Request::Set => "set row:",
             Request::Claims => "ms anchor:",
         };
-        let (server, until) = (
-            self.world.machine(Process::Server(server)),
-            elapsed() + SENT_WITHIN,
-        );
+        let server = self.world.machine(Process::Server(server));
+        let until = elapsed() + SENT_WITHIN;
         let routers = self.world.routers.iter();
         let traps = Vec::from_iter(routers.map(|router| router.machine.set_trap(server, pattern, lasts)));
         while elapsed() < until {
@@ -435,7 +435,8 @@ impl Faults {
     }
 
     fn reaches(&self, router: usize, peer: Process) -> bool {
-        let (router, links) = (Process::Router(router), self.links.borrow());
+        let router = Process::Router(router);
+        let links = self.links.borrow();
         // Without a coordinator, a server counts as down if a poll of it outlasts the read lease.
         let works = |link| match links.get(&link).and_then(|faults| faults.last()) {
             Some(Link::Holds | Link::Refuses) => false,

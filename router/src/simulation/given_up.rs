@@ -395,7 +395,8 @@ fn no_router_acts_on_the_doubts_that_a_stopped_one_has_ended() {
             async move |world| {
                 fill(&world, 0, "holder").await;
                 // The other servers get the notice of the doubts.
-                let (router, server) = (world.routers[0].machine, world.machine(Process::Server(0)));
+                let router = world.routers[0].machine;
+                let server = world.machine(Process::Server(0));
                 server.pause();
                 count(send(&world, 0, "add KEY 0 0 3~add~").await, "").await;
                 world.running(0).unwrap().terminate.notify_one();
@@ -436,7 +437,8 @@ fn a_server_is_marked_down_after_two_timeouts_of_silence_and_not_before() {
         in_cluster(cluster(1, 1), async move |world| {
             fill(&world, 0, "login").await;
             let visits = async {
-                let (mut talks, asked_at) = (Vec::new(), elapsed() + asked_at_ms * MS);
+                let mut talks = Vec::new();
+                let asked_at = elapsed() + asked_at_ms * MS;
                 while elapsed() < asked_at {
                     talks.push(send(&world, 0, "get KEY~").await);
                     sleep(50 * MS).await;

@@ -87,7 +87,8 @@ impl History {
     pub(super) fn acknowledge(&mut self, number: usize) {
         let now = self.now();
         let write = &mut self.writes[number];
-        (write.answered, write.is_acknowledged) = (Some(now), true);
+        write.answered = Some(now);
+        write.is_acknowledged = true;
         self.acknowledged
             .entry(write.key.clone())
             .or_default()
@@ -102,7 +103,8 @@ impl History {
         router: usize,
         began: Moment,
     ) -> Result<(), String> {
-        let (now, found) = (self.now(), String::from_utf8_lossy(found));
+        let now = self.now();
+        let found = String::from_utf8_lossy(found);
         let number = found
             .strip_prefix(key)
             .and_then(|rest| rest.strip_prefix('=')?.parse::<usize>().ok());
@@ -185,7 +187,9 @@ fn a_value_is_old_only_if_its_write_had_settled_before_the_newer_one_began() {
     ] {
         let old_reads = host::simulation::run(host::simulation::Setup::default(), async move {
             let mut history = History::default();
-            let (mut set, mut delete, mut read) = (0, 0, history.now());
+            let mut set = 0;
+            let mut delete = 0;
+            let mut read = history.now();
             for step in story.chars() {
                 match step {
                     'w' => set = history.begin_write("k", "set", 0),

@@ -20,7 +20,8 @@ const MOMENT: Duration = Duration::from_millis(20);
 
 /// Leaves room for one long request, six large values, and four unanswered requests with `noreply`.
 fn narrow(options: &mut Options) {
-    (options.client_memory, options.max_item_size) = (256 << 10, 64 << 10);
+    options.client_memory = 256 << 10;
+    options.max_item_size = 64 << 10;
     options.max_inflight = 16;
 }
 
@@ -59,7 +60,8 @@ async fn meet(hold: Hold, world: Rc<World>) {
             ("get user:1~".to_owned(), 1, 1)
         }
         Hold::Memory => {
-            let (mut first, value) = (Talk::with(&world, 0).await, "x".repeat(40_000));
+            let mut first = Talk::with(&world, 0).await;
+            let value = "x".repeat(40_000);
             for talk in [&mut first, &mut talk] {
                 talk.ask("set a 0 0 40000~", 0).await;
                 sleep(MOMENT).await;
@@ -80,7 +82,8 @@ async fn meet(hold: Hold, world: Rc<World>) {
         }
         Hold::Dropped => {
             // Another router stores the values, so that their size is a surprise.
-            let (mut other, value) = (Talk::with(&world, 1).await, "x".repeat(10_000));
+            let mut other = Talk::with(&world, 1).await;
+            let value = "x".repeat(10_000);
             for key in 0..30 {
                 other.ask(&format!("set k{key} 0 0 10000~{value}~"), 1).await;
             }

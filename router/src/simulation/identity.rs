@@ -12,7 +12,8 @@ use super::plan::{
 
 impl Plan {
     pub(super) fn draw_identity(&mut self) {
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(8) ^ 0x1_DE47), &mut self.cluster);
+        let mut dice = Dice(self.seed.rotate_left(8) ^ 0x1_DE47);
+        let cluster = &mut self.cluster;
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
         let is_storm = cluster.profile == FaultProfile::Storm;
         let ttl = Duration::from_secs(dice.pick(&[1, 5, 300]));
@@ -47,10 +48,8 @@ impl Plan {
     fn draw_identity_event(&self, dice: &mut Dice) -> Option<What> {
         let cluster = &self.cluster;
         let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
-        let (is_storm, is_calm) = (
-            cluster.profile == FaultProfile::Storm,
-            cluster.profile == FaultProfile::Calm,
-        );
+        let is_storm = cluster.profile == FaultProfile::Storm;
+        let is_calm = cluster.profile == FaultProfile::Calm;
         let mut choices = Vec::new();
         if let Some(ttl) = cluster.names_ttl {
             // Nothing tells a router that the name of a running machine has moved, until the answer expires.

@@ -10,7 +10,8 @@ pub(super) const FIRST_SEED: u64 = 50_000_000;
 
 impl Plan {
     pub(super) fn draw_layout(&mut self) {
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x1A_7007), &mut self.cluster);
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x1A_7007);
+        let cluster = &mut self.cluster;
         let is_one_cluster = cluster.routers == 1 || cluster.keeper().is_some();
         let needs_plain_pool = matches!(
             cluster.profile,

@@ -59,7 +59,10 @@ pub(super) fn anchors() -> Vec<String> {
 
 /// Runs a client that sends random writes and reads to one router until the simulation ends.
 pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
-    let (mut client, rows, marked, began) = (Client::new(&world, router), rows(), marked(), elapsed());
+    let mut client = Client::new(&world, router);
+    let rows = rows();
+    let marked = marked();
+    let began = elapsed();
     while !world.is_over.get() {
         sleep(dice.millis_up_to(if elapsed() < began + BUSY_FOR { 120 } else { 500 })).await;
         let among = dice.pick(&[HOT_ROWS, ROWS]);
@@ -91,7 +94,8 @@ pub(super) async fn work(world: Rc<World>, router: usize, mut dice: Dice) {
                 continue;
             }
             23..26 if world.cluster.has_rows() => {
-                change_rows(&world, router, Some(row).filter(|_| !dice.one_in(8))).await;
+                let changed_row = if dice.one_in(8) { None } else { Some(row) };
+                change_rows(&world, router, changed_row).await;
                 continue;
             }
             26..30 => {
@@ -139,9 +143,11 @@ pub(super) async fn keep_sessions(world: Rc<World>, router: usize, mut dice: Dic
 /// Starts many clients that store late, so that one of them meets each short phase of a change of servers.
 pub(super) async fn keep_storing_late(world: &Rc<World>, router: usize, lasts: Duration, mut dice: Dice) {
     let until = elapsed() + lasts;
-    let (mut clients, pause_ms) = (JoinSet::new(), 5 + 4 * world.cluster.latency_max_ms);
+    let mut clients = JoinSet::new();
+    let pause_ms = 5 + 4 * world.cluster.latency_max_ms;
     while elapsed() < until {
-        let (world, row) = (Rc::clone(world), ROWS + dice.below(1 << 30));
+        let world = Rc::clone(world);
+        let row = ROWS + dice.below(1 << 30);
         clients.spawn_local(async move { store_late(&world, &mut Client::new(&world, router), row).await });
         sleep(dice.millis_up_to(pause_ms)).await;
     }
@@ -194,7 +200,8 @@ async fn change_rows(world: &World, router: usize, row: Option<usize>) -> bool {
     let begin = |key: &String| world.history.borrow_mut().begin_write(key, command, router);
     let writes: Vec<usize> = keys.iter().map(begin).collect();
     let applied = world.ask(router, async move |running| {
-        let (database, batch) = (running.shared.database.as_ref()?, Batch::new());
+        let database = running.shared.database.as_ref()?;
+        let batch = Batch::new();
         let mut stage = batch.stage();
         let ordered = database.invalidate(&[change], &batch, Durability::Own).await;
         batch.seal();
@@ -230,10 +237,13 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
     {
         return Duration::ZERO;
     }
-    let (mut client, anchors, mut longest) = (Client::new(&world, router), anchors(), Duration::ZERO);
+    let mut client = Client::new(&world, router);
+    let anchors = anchors();
+    let mut longest = Duration::ZERO;
     let own_key = format!("probe:{router}");
     let slow_for_max = SLOW_FOR_MAX + world.cluster.server_timeout * TIMEOUTS_UNTIL_TKO;
-    let (mut failing_since, mut slow_since) = ([None; ANCHORS + 1], None);
+    let mut failing_since = [None; ANCHORS + 1];
+    let mut slow_since = None;
     while !world.is_over.get() {
         sleep(PROBE_PAUSE).await;
         let began = elapsed();
@@ -255,9 +265,11 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
         let sent = elapsed();
         let is_stored =
             profile == FaultProfile::Calm || client.write(Write::Set, &own_key).await == Some(true);
-        slow_since = slow_since
-            .or(Some(sent))
-            .filter(|_| elapsed() - sent > SLOW_WRITE);
+        slow_since = if elapsed() - sent > SLOW_WRITE {
+            slow_since.or(Some(sent))
+        } else {
+            None
+        };
         // Each truncated table makes writes wait again, until the other routers know of it.
         let must_be_fast = profile == FaultProfile::ReplicaAway && !world.cluster.has_rows();
         if must_be_fast && slow_since.is_some_and(|since| sent - since > slow_for_max) {
@@ -267,7 +279,7 @@ pub(super) async fn probe(world: Rc<World>, router: usize) -> Duration {
             );
         }
         for ((key, is_fine), since) in is_found.chain([(&own_key, is_stored)]).zip(&mut failing_since) {
-            *since = since.or(Some(began)).filter(|_| !is_fine);
+            *since = if is_fine { None } else { since.or(Some(began)) };
             let Some(since) = since else { continue };
             longest = longest.max(elapsed() - *since);
             if profile == FaultProfile::Calm {
@@ -306,10 +318,12 @@ pub(super) async fn drain(world: &Rc<World>, router: usize, server: usize, lasts
     };
     let [from, to] = [Process::Router(router), Process::Server(server)].map(|process| world.machine(process));
     let trap = from.set_trap(to, "get drained:", Duration::ZERO);
-    let (mut client, until) = (Client::new(world, router), elapsed() + lasts);
+    let mut client = Client::new(world, router);
+    let until = elapsed() + lasts;
     // After a swap of machines, a router may still know this one as another server, which is not drained.
     let is_another = || {
-        let (config, name) = (drained.shared.config.load(), format!("s{server}"));
+        let config = drained.shared.config.load();
+        let name = format!("s{server}");
         let mut others = config.servers().filter(|(_, other)| other.name != name);
         others.any(|(_, other)| other.at.iter().any(|at| at.ip() == to.address()))
     };

@@ -56,7 +56,8 @@ impl Faults {
             let new = Machine::new(&format!("s{server}'"));
             let former = world.servers[server].machine.replace(new);
             let saves = old == OldMachine::HandsOver && world.cluster.server_kind == ServerKind::SavingNode;
-            let saved = world.servers[server].process.borrow().save().filter(|_| saves);
+            let saved = world.servers[server].process.borrow().save();
+            let saved = if saves { saved } else { None };
             match old {
                 OldMachine::Runs => world.left_machines.borrow_mut().push((server, former)),
                 OldMachine::IsLostBy(router) => {
@@ -92,7 +93,8 @@ impl Faults {
     }
 
     pub(super) async fn swap_names(&self, server: usize, lasts: Duration, mut dice: Dice) {
-        let (world, both) = (&*self.world, [server, (server + 1) % self.world.cluster.servers]);
+        let world = &*self.world;
+        let both = [server, (server + 1) % self.world.cluster.servers];
         let swaps = async {
             let [one, other] = both.map(|server| world.machine(Process::Server(server)));
             world.has_swapped_names.set(true);
@@ -104,7 +106,8 @@ impl Faults {
     }
 
     pub(super) async fn swap_machines(&self, server: usize, spread: Duration, mut dice: Dice) {
-        let (world, both) = (&*self.world, [server, (server + 1) % self.world.cluster.servers]);
+        let world = &*self.world;
+        let both = [server, (server + 1) % self.world.cluster.servers];
         let swaps = async {
             world.servers[both[0]]
                 .machine
@@ -118,10 +121,12 @@ impl Faults {
     }
 
     pub(super) async fn stranger(&self, server: usize, lasts: Duration) {
-        let (world, process) = (&*self.world, Process::Server(server));
+        let world = &*self.world;
+        let process = Process::Server(server);
         let takes_over = async {
             let saves = world.cluster.server_kind == ServerKind::SavingNode;
-            let saved = world.servers[server].process.borrow().save().filter(|_| saves);
+            let saved = world.servers[server].process.borrow().save();
+            let saved = if saves { saved } else { None };
             let stranger = CacheServer::start_foreign(world.machine(process), world.cluster.server_kind);
             sleep(lasts).await;
             expect_unharmed(world, &stranger);

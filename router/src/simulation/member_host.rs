@@ -84,7 +84,8 @@ impl MemberStart {
             address: format!("{ip}:{SERVER_PORT}"),
             zone: self.name.clone()
         })));
-        (line.options.config, line.options.zone) = (None, Some(OwnZone::Named(self.name)));
+        line.options.config = None;
+        line.options.zone = Some(OwnZone::Named(self.name));
         identity.configure(&mut line.options).await;
         line.has_default_partition = true;
         let neighbour = Neighbour::new((ip, SERVER_PORT).into());

@@ -76,7 +76,8 @@ impl MemberPlan {
         let (members, latency_max_ms) = (dice.pick(&[3, 3, 3, 4, 5]), dice.pick(&[0, 0, 1, 3]));
         let join = dice.pick(&[Join::Addresses, Join::Names, Join::OneName]);
         let events = (0..=dice.below(3)).map(|_| {
-            let (several, other) = (2 + dice.below(members - 1), dice.below(members));
+            let several = 2 + dice.below(members - 1);
+            let other = dice.below(members);
             let (there, back) = dice.pick(&[
                 (Link::Holds, Link::Holds),
                 (Link::Refuses, Link::Refuses),

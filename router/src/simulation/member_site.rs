@@ -159,7 +159,7 @@ impl Site {
         dns.remove(ONE_NAME);
         dns.insert(
             name.to_owned(),
-            Vec::from_iter(address.map(|it| self.machine(it).address())),
+            Vec::from_iter(address.map(|address| self.machine(address).address())),
         );
         let all = dns.values().flatten().copied().collect();
         dns.insert(ONE_NAME.to_owned(), all);
@@ -186,7 +186,9 @@ impl Site {
     pub(super) async fn stop(&self, address: usize, end: End) -> Host {
         let (mut host, server) = self.running.borrow_mut().remove(&address).expect("it runs");
         let machine = self.machine(address);
-        if let Some(running) = self.world.running(address).filter(|_| end == End::Orderly) {
+        if let Some(running) = self.world.running(address)
+            && end == End::Orderly
+        {
             running.terminate.notify_one();
             let has_ended = async || {
                 machine
@@ -200,10 +202,9 @@ impl Site {
             machine.cut_power();
         }
         machine.kill();
-        (host.items, host.disk) = (
-            server.save().filter(|_| end == End::Orderly),
-            machine.disk_image(),
-        );
+        let items = server.save();
+        host.items = if end == End::Orderly { items } else { None };
+        host.disk = machine.disk_image();
         host
     }
 
@@ -237,13 +238,13 @@ impl Site {
         let world = &self.world;
         let have_started = async || {
             (0..members)
-                .find(|it| world.running(*it).is_none())
-                .map(|it| format!("web{} does not start", it + 1))
+                .find(|member| world.running(*member).is_none())
+                .map(|member| format!("web{} does not start", member + 1))
         };
         eventually(world, Broken::NoStart, SYNC_MAX, have_started).await;
         let init = |at| {
-            world.ask(at, async |it| {
-                it.member.clone().expect("a member").found(Force::No).await
+            world.ask(at, async |running| {
+                running.member.clone().expect("a member").found(Force::No).await
             })
         };
         let answers = join_all([0, members - 1].map(init)).await;
@@ -258,7 +259,8 @@ impl Site {
     /// Waits until each machine has its place, all follow one coordinator, and all replicas are in sync.
     pub(super) async fn await_sync(&self) -> bool {
         sleep(NOTICE_MAX).await;
-        let (world, present) = (&self.world, self.present());
+        let world = &self.world;
+        let present = self.present();
         let place =
             |(address, name): &(usize, String)| format!("{name}={}:11212", self.machine(*address).address());
         let wanted = Vec::from_iter(BTreeSet::from_iter(present.iter().map(place)));
@@ -273,8 +275,9 @@ impl Site {
                     .and_then(Result::err);
                 return Some(format!("{name} does not run: {failure:?}"));
             };
-            let (problems, servers) = (running.member.as_ref()?.own().problems, running.servers());
-            let why = (problems.first().map(|it| it.what.clone()))
+            let problems = running.member.as_ref()?.own().problems;
+            let servers = running.servers();
+            let why = (problems.first().map(|problem| problem.what.clone()))
                 .or_else(|| (servers != wanted).then(|| format!("it uses {servers:?}, not {wanted:?}")))
                 .or_else(|| running.shared.cluster.as_ref()?.trouble.lock().clone())
                 .or_else(|| running.unrest())?;
@@ -289,8 +292,11 @@ impl Site {
     }
 
     pub(super) fn leads(&self, address: usize) -> bool {
-        let role = self.world.running(address).and_then(|it| it.shared.role.clone());
-        role.is_some_and(|it| it.report().is_coordinator())
+        let role = self
+            .world
+            .running(address)
+            .and_then(|running| running.shared.role.clone());
+        role.is_some_and(|role| role.report().is_coordinator())
     }
 
     pub(super) async fn cut(

@@ -102,7 +102,8 @@ impl Site {
 
     async fn expect_coordinator(&self, majority: &[usize]) {
         let has_one = async || {
-            (!majority.iter().any(|it| self.leads(*it))).then(|| "the majority has no coordinator".to_owned())
+            (!majority.iter().any(|member| self.leads(*member)))
+                .then(|| "the majority has no coordinator".to_owned())
         };
         eventually(&self.world, Broken::NoRecovery, TAKEOVER_MAX, has_one).await;
     }
@@ -112,11 +113,12 @@ impl Site {
         let mut all = self.addresses();
 
         let first = match victim {
-            Victim::Coordinator => all.iter().position(|it| self.leads(*it)).unwrap_or(0),
+            Victim::Coordinator => all.iter().position(|member| self.leads(*member)).unwrap_or(0),
             Victim::Other(place) => place % all.len(),
         };
         all.rotate_left(first);
-        let (one, reboots) = (&all[..1], |host: &mut Host| host.items = None);
+        let one = &all[..1];
+        let reboots = |host: &mut Host| host.items = None;
         match what {
             Happening::Join(count) => {
                 let others = self.present();
@@ -129,20 +131,20 @@ impl Site {
                 let is_used = async || {
                     let (name, entry) = (name.clone(), format!("{name}="));
                     self.world
-                        .ask(all[1], async move |it| it.control.leave(name).await)
+                        .ask(all[1], async move |running| running.control.leave(name).await)
                         .await;
                     let running = self.world.running(all[0])?;
                     (running
                         .servers()
                         .iter()
-                        .any(|it| it.starts_with(&entry))
+                        .any(|server| server.starts_with(&entry))
                         .then_some(entry))
                     .or_else(|| running.unrest())
                 };
                 eventually(&self.world, Broken::NoRest, SYNC_MAX, is_used).await;
                 // The command hands the role on.
-                let promote = async |it: Rc<super::router::Running>| {
-                    it.shared.role.clone()?.promote(Force::No).await.ok()
+                let promote = async |running: Rc<super::router::Running>| {
+                    running.shared.role.clone()?.promote(Force::No).await.ok()
                 };
                 self.world.ask(all[1], promote).await;
                 self.retired.replace(Some(self.stop(all[0], End::Orderly).await));
@@ -150,7 +152,7 @@ impl Site {
             }
             Happening::Restart => {
                 let host = self.stop(all[0], End::Orderly).await;
-                if !all[1..].iter().any(|it| self.leads(*it)) {
+                if !all[1..].iter().any(|member| self.leads(*member)) {
                     self.world.fail(
                         Broken::NoService,
                         "the coordinator has stopped without a hand-over",

@@ -23,7 +23,8 @@ fn run(plan: &MemberPlan, prints_traffic: bool) -> Verdict {
 }
 
 fn check_seeds(seeds: Range<u64>) {
-    let trace = env::var("TRACE").ok().filter(|_| seeds.clone().count() == 1);
+    let trace = env::var("TRACE").ok();
+    let trace = if seeds.clone().count() == 1 { trace } else { None };
     let verdicts = side_by_side(seeds.clone().map(MemberPlan::draw), |plan| {
         let verdict = match &trace {
             Some(trace) => Runner::with_logs(|| run(&plan, trace != "logs")),

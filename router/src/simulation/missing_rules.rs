@@ -65,7 +65,9 @@ fn the_simulation_notices_each_missing_rule() {
         });
         let found = plans.filter(can_matter).find(|plan| needs(plan, rule));
         println!("without {rule:?}: {:?}", found.as_ref().map(|plan| plan.seed));
-        if let Some(plan) = found.as_ref().filter(|_| only.is_some()) {
+        if let Some(plan) = found.as_ref()
+            && only.is_some()
+        {
             fs::write(file_of(rule), plan.to_string()).unwrap();
         }
         found.is_none().then_some(rule)

@@ -74,7 +74,8 @@ impl Operator {
     /// dropped the last request.
     pub(super) fn doubt(&self) {
         let mut last = self.last.borrow_mut();
-        (last.number, last.servers) = (last.number + 1, None);
+        last.number += 1;
+        last.servers = None;
     }
 
     /// Runs a change request that reaches the routers within `spread`. If it is accepted and races with no
@@ -97,7 +98,8 @@ impl Operator {
                 Duration::ZERO
             };
             last.quiet_from = last.quiet_from.max(elapsed() + spread + margin);
-            let (number, taken) = (last.number, awake.max(last.quiet_from));
+            let number = last.number;
+            let taken = awake.max(last.quiet_from);
             last.open.insert(number, taken + WAITS_IN_LINE + margin);
             (number, has_rival, taken)
         };
@@ -146,7 +148,8 @@ impl Operator {
     pub(super) async fn restore_files(&self) {
         if self.needs_files {
             let mut file = self.file.borrow().clone();
-            (file.servers, file.edits) = (self.world.list(None), file.edits + 1);
+            file.servers = self.world.list(None);
+            file.edits += 1;
             self.file.replace(file);
             self.roll_out(Duration::ZERO, Dice(0)).await;
         }
@@ -161,7 +164,8 @@ impl Operator {
 
     /// Requests the full server list once the faults have ended. Returns whether the request was accepted.
     pub(super) async fn restore(&self) -> bool {
-        let (world, servers) = (&self.world, self.world.list(None));
+        let world = &self.world;
+        let servers = self.world.list(None);
         let is_replicated = self.file.borrow().pool == Pool::Replicated;
         let has_switched = |router| {
             let running = world.running(router);

@@ -454,10 +454,8 @@ impl Cluster {
     }
 
     fn draw_event(&self, dice: &mut Dice) -> Option<What> {
-        let (router, server) = (
-            dice.below(self.routers),
-            Process::Server(dice.below(self.servers)),
-        );
+        let router = dice.below(self.routers);
+        let server = Process::Server(dice.below(self.servers));
         let steps = dice.below(30);
         let crash = dice.pick(&[End::Kill, End::KillAfter(steps)]);
         let outage = |dice: &mut Dice, process| match dice.below(4) {

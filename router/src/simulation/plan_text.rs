@@ -22,7 +22,9 @@ impl fmt::Display for Plan {
         writeln!(f, "{}", if self.has_editors { ", has_editors" } else { "" })?;
         writeln!(f, "{:?}", self.cluster)?;
         self.events.iter().try_for_each(|event| {
-            let (at, lasts, what) = (event.at, event.lasts, event.what);
+            let at = event.at;
+            let lasts = event.lasts;
+            let what = event.what;
             writeln!(f, "at {at:?} for {lasts:?}: {what:?}, seed: {}", event.seed)
         })
     }
@@ -36,9 +38,11 @@ impl FromStr for Plan {
         let words =
             lines.flat_map(|line| line.split(|sign: char| !sign.is_alphanumeric() && !"._".contains(sign)));
         let words = &mut Words(words.filter(|word| !word.is_empty()).map(current_name).collect());
-        let (seed, has_commands) = (words.after("seed")?, words.after("has_commands")?);
+        let seed = words.after("seed")?;
+        let has_commands = words.after("has_commands")?;
         let has_editors = words.0.pop_front_if(|word| *word == "has_editors").is_some();
-        let (cluster, mut events) = (words.after("Cluster")?, Vec::new());
+        let cluster = words.after("Cluster")?;
+        let mut events = Vec::new();
         while !words.0.is_empty() {
             events.push(Event {
                 at: words.after("at")?,

@@ -30,11 +30,15 @@ impl Plan {
         if self.seed % 32 != 13 || self.seed < FIRST_SEED {
             return;
         }
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x90_91A2), &mut self.cluster);
-        (cluster.profile, cluster.extra) = (FaultProfile::Popular, Extra::Nothing);
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x90_91A2);
+        let cluster = &mut self.cluster;
+        cluster.profile = FaultProfile::Popular;
+        cluster.extra = Extra::Nothing;
         (cluster.routers, cluster.workers) = (dice.pick(&[2, 3]), dice.pick(&[1, 4]));
-        (cluster.coordinator, cluster.idle_router) = (Coordinator::Separate, None);
-        (cluster.latency_max_ms, cluster.has_second_pool) = (0, false);
+        cluster.coordinator = Coordinator::Separate;
+        cluster.idle_router = None;
+        cluster.latency_max_ms = 0;
+        cluster.has_second_pool = false;
         if !cluster.has_copies() {
             cluster.copies = dice.pick(&[2, 3]);
         }
@@ -119,17 +123,16 @@ pub(super) async fn happen(world: &Rc<World>, lasts: Duration, mut dice: Dice) {
     sharing.ask(&mut talk, "set shared:counter 0 0 1~0~").await;
     set_distances(world, |router| Link::Slow(if router == 0 { FAR } else { NEAR }));
     for how in [Use::Counter, Use::Page, Use::Lock] {
-        let (mut clients, until) = (JoinSet::new(), elapsed() + lasts / 3);
+        let mut clients = JoinSet::new();
+        let until = elapsed() + lasts / 3;
         for router in (0..world.cluster.routers).flat_map(|router| [router; CLIENTS_OF_A_ROUTER]) {
             clients.spawn_local(Rc::clone(&sharing).work(router, how, until, Dice(dice.roll())));
         }
         clients.join_all().await;
     }
     set_distances(world, |_| Link::Open);
-    let (counted, sent) = (
-        sharing.ask(&mut talk, "incr shared:counter 0~").await,
-        sharing.increments.get(),
-    );
+    let counted = sharing.ask(&mut talk, "incr shared:counter 0~").await;
+    let sent = sharing.increments.get();
     if counted != sent.to_string() {
         world.fail(
             Broken::WrongReply,

@@ -16,7 +16,8 @@ impl Plan {
     /// Adds a delete by prefix shortly after another event of the plan. Several routers without a coordinator get
     /// none, because only one of them would know of it.
     pub(super) fn draw_prefix(&mut self) {
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(48) ^ 0x9_F1C5), &self.cluster);
+        let mut dice = Dice(self.seed.rotate_left(48) ^ 0x9_F1C5);
+        let cluster = &self.cluster;
         let is_promised = cluster.routers == 1 || cluster.keeper().is_some();
         if !is_promised || self.events.is_empty() || !dice.one_in(4) {
             return;

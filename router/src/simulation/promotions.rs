@@ -62,7 +62,8 @@ async fn store(world: &World, router: usize, flags: u32) {
 
 /// How many keys have these flags.
 async fn count(world: &World, router: usize, flags: u32) -> usize {
-    let (mut talk, mut found) = (Talk::with(world, router).await, 0);
+    let mut talk = Talk::with(world, router).await;
+    let mut found = 0;
     for key in 0..KEYS {
         found += usize::from(talk.ask(&format!("mg k{key} f~"), 1).await.0 == [format!("HD f{flags}")]);
     }
@@ -246,7 +247,8 @@ fn a_copy_of_any_routers_directory_joins_as_a_further_router() {
         }
         remove_server(&world, 0, 2).await;
         let running = (0..3).filter_map(|router| world.running(router));
-        let are_well = running.filter(|it| it.servers().len() == 2 && it.shared.twin.lock().is_none());
+        let are_well =
+            running.filter(|router| router.servers().len() == 2 && router.shared.twin.lock().is_none());
         (
             are_well.count(),
             two_coordinators(&world).is_none(),

@@ -83,7 +83,8 @@ fn keeps_the_promises_with(
 }
 
 const fn list(without: Option<usize>) -> What {
-    let (router, way) = (0, Way::ApiWithForce);
+    let router = 0;
+    let way = Way::ApiWithForce;
     What::List { router, without, way }
 }
 
@@ -169,7 +170,9 @@ fn a_server_with_old_values_is_not_read_in_the_moment_in_which_it_leaves() {
         ..cluster(FaultProfile::Storm, 1)
     };
     let away = |server, link| What::Isolate(Process::Server(server), link);
-    let (router, without, way) = (0, Some(1), Way::Api);
+    let router = 0;
+    let without = Some(1);
+    let way = Way::Api;
     let events = [
         (300, 2650, away(1, Link::Refuses)),
         (2460, 2200, away(2, Link::Holds)),
@@ -668,7 +671,9 @@ fn a_list_that_waits_for_the_coordinator_outlasts_a_restart_of_its_router() {
         coordinator: Coordinator::Separate,
         ..cluster(FaultProfile::Storm, 1)
     };
-    let (router, without, way) = (0, Some(1), Way::File);
+    let router = 0;
+    let without = Some(1);
+    let way = Way::File;
     let events = [
         (0, 2000, What::Isolate(Process::Coordinator, Link::Refuses)),
         (100, 0, What::List { router, without, way }),
@@ -718,7 +723,9 @@ fn items_are_copied_after_the_coordinator_has_returned_with_older_epochs() {
         ..cluster(FaultProfile::Storm, 2)
     };
     let restored = What::Restart(Process::Router(0), End::PowerFailure, Directory::Older);
-    let (router, without, way) = (0, Some(3), Way::File);
+    let router = 0;
+    let without = Some(3);
+    let way = Way::File;
     let events = [
         (0, 0, list(Some(1))),
         (3900, 880, restored),
@@ -833,7 +840,8 @@ fn a_refused_epoch_is_not_tried_again_and_again() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_router_that_was_out_of_reach_does_not_use_the_former_routes() {
-    let (router, cluster) = (Process::Router(1), cluster(FaultProfile::Storm, 2));
+    let router = Process::Router(1);
+    let cluster = cluster(FaultProfile::Storm, 2);
     let no_coordinator = What::Links(1, Process::Coordinator, Link::Refuses, Link::Refuses);
     let switch = (100, 100, What::Routes(Edit::OtherKindOfPool));
     for away in [
@@ -857,7 +865,8 @@ fn a_router_that_was_cut_off_during_a_change_empties_no_server() {
         servers: 4,
         ..cluster(FaultProfile::SickRouter(1), 2)
     };
-    let (router, way) = (0, Way::Api);
+    let router = 0;
+    let way = Way::Api;
     let list = |without| What::List { router, without, way };
     for link in [Link::Holds, Link::Refuses] {
         let events = [

@@ -20,7 +20,8 @@ impl Plan {
         match (cluster.pool, dice.below(6)) {
             _ if changes_kind => return,
             (Pool::Replicated, 0..3) | (Pool::Sharded, 0..2) => {
-                (cluster.pool, cluster.copies) = (Pool::Sharded, dice.pick(&[2, 2, 3]));
+                cluster.pool = Pool::Sharded;
+                cluster.copies = dice.pick(&[2, 2, 3]);
             }
             (Pool::Sharded, 2) if cluster.profile != FaultProfile::Storm => cluster.pool = Pool::Replicated,
             _ => {}

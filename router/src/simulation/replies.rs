@@ -117,7 +117,8 @@ fn no_value_returns_after_a_failed_write_was_answered_as_a_miss() {
                 "ma K~",
                 "ms K 1 MP~x~",
             ];
-            let (mut talk, mut returning) = (Talk::with(&world, 0).await, 0);
+            let mut talk = Talk::with(&world, 0).await;
+            let mut returning = 0;
             for key in 0..writes.len() {
                 assert_eq!(talk.ask(&format!("set k{key} 0 0 1~5~"), 1).await.0, ["STORED"]);
             }

@@ -40,11 +40,14 @@ impl Plan {
 
     /// Events with their delays and durations, which may meet any other fault of the profile.
     fn draw_move(&self, dice: &mut Dice) -> Vec<(Duration, Duration, What)> {
-        let (routers, now) = (self.cluster.routers, Duration::ZERO);
-        let (router, lasts) = (dice.below(routers), dice.millis_up_to(9000));
+        let routers = self.cluster.routers;
+        let now = Duration::ZERO;
+        let router = dice.below(routers);
+        let lasts = dice.millis_up_to(9000);
         let promote = |router, force| What::Promote { router, force };
         let link = dice.pick(&[Link::Holds, Link::Refuses]);
-        let (other, later) = (1 + dice.below(routers - 1), lasts / 3);
+        let other = 1 + dice.below(routers - 1);
+        let later = lasts / 3;
         match (self.cluster.profile, dice.below(5)) {
             (FaultProfile::Storm, 0) => vec![(now, now, promote(router, true))],
             (FaultProfile::Storm, 1) => vec![(
@@ -70,11 +73,16 @@ impl Plan {
     /// Replaces the events by the loss of one router's machine at a time, during resizes. No item may be lost.
     fn draw_lost_machines(&mut self, dice: &mut Dice) -> Vec<(Duration, Duration, What)> {
         let cluster = &mut self.cluster;
-        (cluster.profile, cluster.extra, cluster.idle_router) = (FaultProfile::Bumpy, Extra::Nothing, None);
-        (cluster.coordinator, cluster.routers) = (Coordinator::FirstRouter, dice.pick(&[2, 3, 3]));
+        cluster.profile = FaultProfile::Bumpy;
+        cluster.extra = Extra::Nothing;
+        cluster.idle_router = None;
+        cluster.coordinator = Coordinator::FirstRouter;
+        cluster.routers = dice.pick(&[2, 3, 3]);
         cluster.on_partition = OnPartition::Serve;
         self.events.clear();
-        let (mut events, mut at, mut coordinator) = (Vec::new(), Duration::ZERO, 0);
+        let mut events = Vec::new();
+        let mut at = Duration::ZERO;
+        let mut coordinator = 0;
         for _ in 0..=dice.below(2) {
             let lost = dice.pick(&[coordinator, coordinator, (coordinator + 1) % cluster.routers]);
             let directory = dice.pick(&[
@@ -96,7 +104,8 @@ impl Plan {
             ));
             if dice.one_in(2) {
                 coordinator = (lost + 1) % cluster.routers;
-                let (router, force) = (coordinator, true);
+                let router = coordinator;
+                let force = true;
                 events.push((at + lasts / 2, Duration::ZERO, What::Promote { router, force }));
             }
             at += lasts + Duration::from_secs(4);

@@ -202,15 +202,19 @@ impl RouterProcess {
     async fn run(&self, machine: Machine, mut start: Start) -> Result<(), StartError> {
         let mut options = options(&start, machine);
         (start.edit_options)(&mut options);
-        let (mut line, mut name, mut member) = (CommandLine::from(options), machine.name(), None);
+        let mut line = CommandLine::from(options);
+        let mut name = machine.name();
+        let mut member = None;
         let mut home = name.clone();
         let own_server = start.member.as_ref().map(|own| own.server.clone());
         if let Some(own) = start.member.take() {
-            (name, home) = (own.name.clone(), format!("{} {}", own.name, machine.address()));
+            name = own.name.clone();
+            home = format!("{} {}", own.name, machine.address());
             let prepared = own.prepare(&mut line, &start.calls, Path::new(STATE)).await;
             member = Some(prepared.map_err(StartError::Embedded)?);
         }
-        let (options, disk) = (line.options.clone(), Disk::start().map_err(StartError::Thread)?);
+        let options = line.options.clone();
+        let disk = Disk::start().map_err(StartError::Thread)?;
         let checked = Checked::new(&line, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
         let ledger = ledger::open(&options, &checked.settings.tls, &disk, &home)?;
@@ -250,11 +254,9 @@ impl RouterProcess {
 
         let (mut tasks, mut workers) = (Vec::new(), Vec::new());
         for number in 0..start.cluster.workers {
-            let (config, shared, common) = (
-                shared.config.load_full(),
-                Arc::clone(&shared),
-                Arc::clone(&common),
-            );
+            let config = shared.config.load_full();
+            let shared = Arc::clone(&shared);
+            let common = Arc::clone(&common);
             let made = Worker::new(number, Listeners::default(), config, shared, common);
             let (worker, handle) = made.map_err(StartError::Thread)?;
             tasks.push(tokio::task::spawn_local(without_files(worker)));
@@ -265,7 +267,8 @@ impl RouterProcess {
         let (ended, has_ended) = watch::channel(false);
         let (control, driver) = Control::new(Arc::clone(&shared), driver, workers.clone(), file, has_ended);
         let driver = host::spawn(driver);
-        let (is_draining, worker) = (Arc::new(AtomicBool::new(false)), workers[0].clone());
+        let is_draining = Arc::new(AtomicBool::new(false));
+        let worker = workers[0].clone();
         let is_refusing = Arc::clone(&is_draining);
         let connect = move || match is_refusing.load(Ordering::Relaxed) {
             true => Err(std::io::ErrorKind::NotConnected.into()),

@@ -20,7 +20,8 @@ type Scenario = Vec<(u64, u64, What)>;
 
 impl Plan {
     pub(super) fn of(seed: u64) -> Self {
-        let (mut plan, mut dice) = (Self::draw(seed), Dice(seed.rotate_left(32) ^ u64::MAX));
+        let mut plan = Self::draw(seed);
+        let mut dice = Dice(seed.rotate_left(32) ^ u64::MAX);
         plan.draw_replicas();
         let mut scenarios = scenarios(&plan.cluster, &mut dice);
         let scenario = match !scenarios.is_empty() && dice.one_in(3) {
@@ -54,7 +55,8 @@ impl Plan {
     /// Shortens the gaps in which no event is active. Idle clusters take time to simulate, and reveal no
     /// bugs.
     fn skip_idle_time(&mut self) {
-        let (mut skipped, mut busy_until) = (Duration::ZERO, FIRST_EVENT_WITHIN);
+        let mut skipped = Duration::ZERO;
+        let mut busy_until = FIRST_EVENT_WITHIN;
         for event in &mut self.events {
             skipped += (event.at - skipped).saturating_sub(busy_until);
             event.at -= skipped;
@@ -66,16 +68,15 @@ impl Plan {
 /// Returns the scripted event sequences that suit this cluster and its kind of faults.
 fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
     let (router, server) = (dice.below(cluster.routers), dice.below(cluster.servers));
-    let (other, link) = (
-        (router + 1) % cluster.routers,
-        dice.pick(&[Link::Holds, Link::Refuses]),
-    );
+    let other = (router + 1) % cluster.routers;
+    let link = dice.pick(&[Link::Holds, Link::Refuses]);
     let list = |router, without, way| What::List { router, without, way };
     let away = |process| What::Isolate(process, link);
     let cut = |router, peer| What::Links(router, peer, link, link);
     let end = dice.pick(&[End::Orderly, End::Kill]);
     let restart = What::Restart(Process::Router(router), end, Directory::Same);
-    let (profile, is_storm) = (cluster.profile, cluster.profile == FaultProfile::Storm);
+    let profile = cluster.profile;
+    let is_storm = cluster.profile == FaultProfile::Storm;
     let moves_keys = cluster.has_changes();
     let keeper = cluster
         .keeper()
@@ -123,7 +124,10 @@ fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
             (3200, 0, leaves),
         ]);
     }
-    if let Some(keeper) = keeper.filter(|_| is_storm && other != router) {
+    if let Some(keeper) = keeper
+        && is_storm
+        && other != router
+    {
         // One router cannot reach the coordinator while another cannot reach a server. The first can learn of
         // the other's missed writes only from the servers.
         scenarios.push(vec![
@@ -139,7 +143,8 @@ fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
         ]);
         // A server list request waits at a router that cannot reach the coordinator, while a later request is
         // sent, possibly to another router.
-        let (early, late) = (list(router, Some(server), Way::Api), cluster.draw_list(dice));
+        let early = list(router, Some(server), Way::Api);
+        let late = cluster.draw_list(dice);
         scenarios.push(vec![
             (0, 4000, cut(router, keeper)),
             (100, 0, early),
@@ -148,7 +153,11 @@ fn scenarios(cluster: &Cluster, dice: &mut Dice) -> Vec<Scenario> {
     }
     // A router restarts with an empty state directory and an outdated server list, and cannot reach the
     // coordinator.
-    if let Some(keeper) = keeper.filter(|_| is_storm && moves_keys && other != router) {
+    if let Some(keeper) = keeper
+        && is_storm
+        && moves_keys
+        && other != router
+    {
         let anew = What::Restart(Process::Router(router), end, Directory::Empty);
         scenarios.push(vec![
             (0, 0, leaves),

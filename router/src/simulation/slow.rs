@@ -25,10 +25,14 @@ impl Plan {
         if self.seed % 16 != 10 || self.seed < FIRST_SEED {
             return;
         }
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x5_1040), &mut self.cluster);
-        (cluster.profile, cluster.extra) = (FaultProfile::Slow, Extra::Nothing);
-        (cluster.workers, cluster.idle_router) = (dice.pick(&[1, 2, 4]), None);
-        (cluster.server_timeout, cluster.on_partition) = (Duration::from_secs(1), OnPartition::Serve);
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x5_1040);
+        let cluster = &mut self.cluster;
+        cluster.profile = FaultProfile::Slow;
+        cluster.extra = Extra::Nothing;
+        cluster.workers = dice.pick(&[1, 2, 4]);
+        cluster.idle_router = None;
+        cluster.server_timeout = Duration::from_secs(1);
+        cluster.on_partition = OnPartition::Serve;
         cluster.router_dead_after = Duration::from_secs(60);
         if cluster.routers > 1 && cluster.coordinator == Coordinator::None {
             cluster.coordinator = Coordinator::FirstRouter;
@@ -78,7 +82,8 @@ pub(super) async fn happen(
     lasts: Duration,
     mut dice: Dice,
 ) {
-    let (server, until) = (world.machine(Process::Server(server)), elapsed() + lasts);
+    let server = world.machine(Process::Server(server));
+    let until = elapsed() + lasts;
     let keys = Vec::from_iter((0..USERS).map(|user| format!("session:{user}")));
     let users = join_all(
         keys.iter()

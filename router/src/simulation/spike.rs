@@ -40,13 +40,12 @@ impl Plan {
         if self.seed % 32 != 29 {
             return;
         }
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x5_B1CE), &mut self.cluster);
-        (
-            cluster.profile,
-            cluster.zones,
-            cluster.has_second_pool,
-            cluster.idle_router,
-        ) = (FaultProfile::Spike, 0, false, None);
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x5_B1CE);
+        let cluster = &mut self.cluster;
+        cluster.profile = FaultProfile::Spike;
+        cluster.zones = 0;
+        cluster.has_second_pool = false;
+        cluster.idle_router = None;
         cluster.server_timeout = Duration::from_secs(1);
         if !cluster.has_rows() {
             cluster.extra = Extra::Nothing;
@@ -67,10 +66,8 @@ impl Plan {
         if self.seed < FIRST_SEED || dice.one_in(4) {
             return;
         }
-        let (server, stores) = (
-            dice.below(cluster.servers),
-            dice.pick(&[Stores::Awaited, Stores::Awaited, Stores::NoReply]),
-        );
+        let server = dice.below(cluster.servers);
+        let stores = dice.pick(&[Stores::Awaited, Stores::Awaited, Stores::NoReply]);
         let change = match dice.below(4) {
             _ if stores == Stores::NoReply => None,
             0 if cluster.has_changes() => Some(What::List {
@@ -120,7 +117,8 @@ pub(super) async fn happen(
 
     let capacity = PAGES_A_SECOND * u32::try_from(world.cluster.servers).unwrap();
     let pause = |tenths| Duration::from_secs(10) / (tenths * capacity);
-    let (clients, dice) = (&mut JoinSet::new(), &mut dice);
+    let clients = &mut JoinSet::new();
+    let dice = &mut dice;
     crowd.offer(pause(USUAL_TENTHS), BEFORE, clients, dice).await;
     let spike = crowd.offer(pause(10 * times), SPIKE, clients, dice).await;
     crowd

@@ -32,10 +32,14 @@ impl Plan {
         if self.seed % 16 != 6 || self.seed < FIRST_SEED {
             return;
         }
-        let (mut dice, cluster) = (Dice(self.seed.rotate_left(24) ^ 0x57_A115), &mut self.cluster);
-        (cluster.profile, cluster.extra) = (FaultProfile::Stalls, Extra::Nothing);
-        (cluster.workers, cluster.idle_router) = (dice.pick(&[1, 2, 4]), None);
-        (cluster.server_timeout, cluster.on_partition) = (Duration::from_secs(1), OnPartition::Serve);
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x57_A115);
+        let cluster = &mut self.cluster;
+        cluster.profile = FaultProfile::Stalls;
+        cluster.extra = Extra::Nothing;
+        cluster.workers = dice.pick(&[1, 2, 4]);
+        cluster.idle_router = None;
+        cluster.server_timeout = Duration::from_secs(1);
+        cluster.on_partition = OnPartition::Serve;
         cluster.router_dead_after = Duration::from_secs(60);
         if cluster.routers > 1 && cluster.coordinator == Coordinator::None {
             cluster.coordinator = Coordinator::FirstRouter;
@@ -77,7 +81,8 @@ struct User<'w> {
 impl User<'_> {
     /// Returns the value of a hit, or else the reply. `None` stands for an error, and for a reply that was too late.
     async fn ask(&mut self, request: &str) -> Option<String> {
-        let (request, known) = (request.replace("KEY", &self.key), self.talk.take());
+        let request = request.replace("KEY", &self.key);
+        let known = self.talk.take();
         let exchange = async {
             let mut talk = match known {
                 Some(talk) => talk,
@@ -153,8 +158,10 @@ impl User<'_> {
 }
 
 pub(super) async fn happen(faults: &Faults, process: Process, lasts: Duration, mut dice: Dice) {
-    let (world, is_over) = (&*faults.world, &Cell::new(false));
-    let (cluster, began_ms) = (&world.cluster, elapsed().as_millis());
+    let world = &*faults.world;
+    let is_over = &Cell::new(false);
+    let cluster = &world.cluster;
+    let began_ms = elapsed().as_millis();
     let sets_can_fail =
         matches!(process, Process::Server(_)) && lasts >= cluster.server_timeout && !cluster.has_copies();
     let work = async |number: usize, mut dice: Dice| {

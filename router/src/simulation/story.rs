@@ -65,14 +65,20 @@ struct Story {
 pub(super) async fn tell(plan: Plan) -> Verdict {
     let mut dice = Dice(!plan.seed);
     let world = World::new(plan.cluster, &mut dice);
-    let (mut longest_gap, mut excused) = (Duration::ZERO, BTreeSet::new());
+    let mut longest_gap = Duration::ZERO;
+    let mut excused = BTreeSet::new();
     let mut unpromised = Vec::new();
     if start(&world).await {
         unpromised = not_promised(&world);
         let config = world.running(0).map(|running| running.shared.config.load_full());
-        let tree = config.filter(|_| plan.cluster.layout.is_some());
+        let tree = if plan.cluster.layout.is_some() {
+            config
+        } else {
+            None
+        };
         world.situations.borrow_mut().tree = tree.as_deref().map(explain::routes);
-        let (faults, operator) = (Faults::new(&world), Operator::new(&world, &plan));
+        let faults = Faults::new(&world);
+        let operator = Operator::new(&world, &plan);
         let story = Rc::new(Story {
             world: Rc::clone(&world),
             faults,
@@ -91,8 +97,10 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
                 Dice(dice.roll()),
             ));
         }
-        for router in (0..routers).filter(|_| plan.cluster.profile == FaultProfile::Calm) {
-            spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
+        if plan.cluster.profile == FaultProfile::Calm {
+            for router in 0..routers {
+                spawn_local(load::keep_sessions(Rc::clone(&world), router, Dice(dice.roll())));
+            }
         }
         let commands = (plan.has_commands && !unpromised.contains(&Broken::WrongReply))
             .then(|| Commands::begin(&world, Dice(dice.roll())));
@@ -126,7 +134,8 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
             expect_no_distrust(&world);
         }
     }
-    let (history, mut broken) = (world.history.borrow(), world.broken.take());
+    let history = world.history.borrow();
+    let mut broken = world.broken.take();
     for old in &history.old_reads {
         match world.situations.borrow().excuse(&world.cluster, old) {
             Some(situation) => drop(excused.insert(situation)),
@@ -147,10 +156,12 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
 
 /// What may break, because the router says that its route tree does not keep a promise.
 fn not_promised(world: &World) -> Vec<Broken> {
-    let Some(running) = world.running(0).filter(|_| world.cluster.layout.is_some()) else {
-        return Vec::new();
+    let running = match world.running(0) {
+        Some(running) if world.cluster.layout.is_some() => running,
+        _ => return Vec::new(),
     };
-    let (config, mut broken) = (running.shared.config.load(), Vec::new());
+    let config = running.shared.config.load();
+    let mut broken = Vec::new();
     let promises = config.promises();
     // Overlapping writes excuse only their own keys.
     let is_fresh = promises.fresh.iter().all(|reason| reason.needs_overlap);
@@ -169,7 +180,7 @@ fn not_promised(world: &World) -> Vec<Broken> {
     broken
 }
 
-/// Repeats `check` until it returns no error message. If it still fails after `patience`, records `promise`
+/// Repeats `check` until it returns no error message. If it still fails after `timeout`, records `promise`
 /// as broken, with the last message.
 pub(super) async fn eventually(
     world: &World,
@@ -321,7 +332,8 @@ fn outdated_machine(world: &World, router: usize) -> Option<String> {
 /// items to be lost.
 async fn read_everything(world: &Rc<World>) {
     for router in 0..world.cluster.routers {
-        let (mut client, anchors) = (Client::new(world, router), load::anchors());
+        let mut client = Client::new(world, router);
+        let anchors = load::anchors();
         client.get("get", &load::rows()).await;
         for key in load::marked() {
             client.meta_get(&key).await;
@@ -343,20 +355,18 @@ async fn read_everything(world: &Rc<World>) {
 
 impl Story {
     async fn happen(self: Rc<Self>, event: Event) {
-        let (
-            Event {
-                at,
-                lasts,
-                what,
-                seed,
-            },
-            Self {
-                world,
-                faults,
-                operator,
-                exclusive,
-            },
-        ) = (event, &*self);
+        let Event {
+            at,
+            lasts,
+            what,
+            seed,
+        } = event;
+        let Self {
+            world,
+            faults,
+            operator,
+            exclusive,
+        } = &*self;
         sleep(at).await;
         tracing::info!("begins: {what:?}");
         let moves_keys = matches!(
@@ -400,7 +410,8 @@ impl Story {
             What::NoServers(router, link) => {
                 let servers = (0..world.servers.len()).map(Process::Server);
                 let links = servers.flat_map(|server| both_ways(Process::Router(router), server, link));
-                let (links, router) = (Vec::from_iter(links), Process::Router(router));
+                let links = Vec::from_iter(links);
+                let router = Process::Router(router);
                 faults.cut_off(router, link, &links, lasts).await;
             }
             What::Isolate(process, link) => {
@@ -426,7 +437,8 @@ impl Story {
             }
             What::Drain { router, server } => load::drain(world, router, server, lasts).await,
             What::Cut(router, peer, direction, bytes) => {
-                let (until, mut doomed) = (elapsed() + lasts.min(Duration::from_secs(1)), Vec::new());
+                let until = elapsed() + lasts.min(Duration::from_secs(1));
+                let mut doomed = Vec::new();
                 while elapsed() < until {
                     for connection in connections(router, peer) {
                         if !doomed.contains(&connection) {

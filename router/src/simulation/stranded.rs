@@ -23,7 +23,8 @@ fn set_network(world: &World, process: Process, link: Link) {
 
 /// Sends the request for each key, and counts the replies `HD`.
 async fn done(world: &World, router: usize, request: &str) -> usize {
-    let (mut talk, mut done) = (Talk::with(world, router).await, 0);
+    let mut talk = Talk::with(world, router).await;
+    let mut done = 0;
     for key in 0..KEYS {
         let reply = talk.ask(&request.replace("KEY", &format!("k{key}")), 1).await.0;
         done += usize::from(reply == ["HD"]);

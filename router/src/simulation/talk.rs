@@ -23,7 +23,8 @@ impl Talk {
 
     /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
     pub(super) async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
-        let (began, mut lines) = (elapsed(), Vec::<String>::new());
+        let began = elapsed();
+        let mut lines = Vec::<String>::new();
         self.0
             .write_all(requests.replace('~', "\r\n").as_bytes())
             .await

@@ -42,13 +42,15 @@ pub(super) fn seeds_or(default: Range<u64>) -> Range<u64> {
 
 /// Runs the plan of a seed. If it fails, prints it, and saves it in the directory `SAVE_TO`.
 fn try_seed(runner: &Runner, seed: u64) -> Verdict {
-    let (plan, directory) = (Plan::of(seed), env::var_os("SAVE_TO"));
-    let (verdict, is_single) = (runner.run(&plan), seeds().count() == 1);
+    let plan = Plan::of(seed);
+    let directory = env::var_os("SAVE_TO");
+    let verdict = runner.run(&plan);
+    let is_single = seeds().count() == 1;
     let shrinks = (is_single || directory.is_some()) && env::var_os("WHOLE_PLAN").is_none();
     let promise = verdict.broken.keys().next().copied();
-    let plan = match promise.filter(|_| shrinks) {
-        Some(promise) => runner.shrink(plan, promise),
-        None => plan,
+    let plan = match promise {
+        Some(promise) if shrinks => runner.shrink(plan, promise),
+        _ => plan,
     };
     if is_single && env::var_os("TRACE").is_some() {
         runner.trace(&plan);
@@ -79,13 +81,18 @@ fn check_seeds(range: &Range<u64>) {
     let runner = Runner {
         without: env::var("WITHOUT").ok(),
     };
-    let (mut failed, mut excused, mut gaps) = (Vec::new(), BTreeMap::<_, u64>::new(), Vec::new());
-    let (mut hits, mut lasted, mut fingerprint) = (0, Duration::ZERO, 0_u64);
+    let mut failed = Vec::new();
+    let mut excused = BTreeMap::<_, u64>::new();
+    let mut gaps = Vec::new();
+    let mut hits = 0;
+    let mut lasted = Duration::ZERO;
+    let mut fingerprint = 0_u64;
     let mut reach = Reach::default();
     for (seed, verdict) in seeds().zip(side_by_side(seeds(), |seed| try_seed(&runner, seed))) {
         reach.add(verdict.stages);
         fingerprint = fingerprint.rotate_left(1) ^ verdict.fingerprint;
-        (hits, lasted) = (hits + verdict.hits, lasted + verdict.lasted);
+        hits += verdict.hits;
+        lasted += verdict.lasted;
         verdict
             .excused
             .iter()

@@ -196,7 +196,8 @@ impl World {
 
     /// Starts a process. A server gets the items of `saved`.
     pub(super) fn start(&self, process: Process, saved: Option<Saved>) {
-        let (machine, calls) = (self.machine(process), self.calls.clone());
+        let machine = self.machine(process);
+        let calls = self.calls.clone();
         match process {
             Process::Router(number) => self.start_router(number, None),
             Process::Server(number) => {
@@ -237,10 +238,11 @@ impl World {
     pub(super) fn keeper(&self) -> Option<Process> {
         let coordinators = (0..self.cluster.routers).filter_map(|router| {
             let role = self.running(router)?.shared.role.clone()?;
-            let term = role
-                .coordinator()
-                .filter(|_| role.coordinating_router().is_none())?
-                .term;
+            let coordinator = role.coordinator()?;
+            if role.coordinating_router().is_some() {
+                return None;
+            }
+            let term = coordinator.term;
             Some((term, Process::Router(router)))
         });
         self.keeper
@@ -252,7 +254,7 @@ impl World {
     pub(super) fn running(&self, router: usize) -> Option<Rc<Running>> {
         let router = &self.routers[router];
         let running = router.process.borrow().0.borrow().clone()?.ok();
-        running.filter(|_| router.machine.is_alive())
+        if router.machine.is_alive() { running } else { None }
     }
 
     /// Runs `work` in the process of a router, as a request to its admin port does.
@@ -261,7 +263,8 @@ impl World {
         router: usize,
         work: impl AsyncFnOnce(Rc<Running>) -> T + 'static,
     ) -> Option<T> {
-        let (running, (answer, answered)) = (self.running(router)?, oneshot::channel());
+        let running = self.running(router)?;
+        let (answer, answered) = oneshot::channel();
         let task = async move { drop(answer.send(work(running).await)) };
         self.routers[router].machine.spawn(host::ordered(task));
         answered.await.ok()
