@@ -305,7 +305,8 @@ impl Shared {
         let Some(database) = self.database.clone() else {
             return;
         };
-        let (ledger, tls) = (Arc::clone(&self.invalidations), self.settings.tls.clone());
+        let ledger = Arc::clone(&self.invalidations);
+        let tls = self.settings.tls.clone();
         let key_changes = || {
             self.gate
                 .is_ready()

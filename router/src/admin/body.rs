@@ -30,7 +30,10 @@ impl<S: Send + Sync> FromRequest<S> for Posted {
 
 /// Returns the maximum nesting depth of lists and objects in `json`.
 fn nesting(json: &[u8]) -> usize {
-    let (mut depth, mut deepest, mut in_text, mut is_escaped) = (0_usize, 0, false, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut in_text = false;
+    let mut is_escaped = false;
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,

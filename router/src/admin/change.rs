@@ -66,7 +66,9 @@ pub(super) async fn with_leaders(admin: &Admin) -> Change {
             cut_short.items_left = known.or(cut_short.items_left);
         }
         if leaders.phase == change.phase {
-            (change.copied, change.left_s, change.notes) = (leaders.copied, leaders.left_s, leaders.notes);
+            change.copied = leaders.copied;
+            change.left_s = leaders.left_s;
+            change.notes = leaders.notes;
             change.on_demand = leaders.on_demand;
         }
     }
@@ -110,18 +112,17 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         Phase::Pull => (api::Phase::Pull, Some(progress.copied)),
         Phase::Settle => (api::Phase::Settle, Some(1.0)),
     };
-    let on_demand = progress.unlisted.iter().filter(|_| progress.phase == Phase::Pull);
-    let on_demand = on_demand
-        .map(|unlisted| {
-            build!(api::OnDemand {
-                servers: unlisted.servers.clone(),
-                hits: unlisted.hits,
-                old_share: unlisted.old_share,
-            })
-        })
-        .next();
+    let on_demand = match &progress.unlisted {
+        Some(unlisted) if progress.phase == Phase::Pull => Some(build!(api::OnDemand {
+            servers: unlisted.servers.clone(),
+            hits: unlisted.hits,
+            old_share: unlisted.old_share,
+        })),
+        _ => None,
+    };
     let left_s = (progress.phase == Phase::Pull && on_demand.is_none()).then(|| {
-        let (done, lasted) = (progress.copied, progress.lasted());
+        let done = progress.copied;
+        let lasted = progress.lasted();
         let left = (1.0 - done) / done.max(0.001) * lasted.as_secs_f64();
         left.min(shared.settings.warm_for.saturating_sub(lasted).as_secs_f64())
             .round()
@@ -182,13 +183,15 @@ pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
     let known = shared.cluster.as_ref()?;
     let mut cluster: api::Cluster = typed(&known.to_json(), &["trouble_code", "unregistered_routers"]);
     if let Some(role) = &shared.role {
-        (cluster.coordinating_router, cluster.coordinator) = (role.coordinating_router(), role.coordinator());
+        cluster.coordinating_router = role.coordinating_router();
+        cluster.coordinator = role.coordinator();
         cluster.rival = role.rival();
     }
     cluster.rival = cluster.rival.or_else(|| shared.server_lists.rival());
     cluster.twin.clone_from(&shared.twin.lock());
     if cluster.trouble.is_none() {
-        let (view, peers) = (known.asked_view(), shared.invalidations.peers());
+        let view = known.asked_view();
+        let peers = shared.invalidations.peers();
         // The servers still show the former process of a router for some seconds after its restart.
         let is_unregistered = |process: &&String| {
             let router = process.split('-').next();
@@ -299,10 +302,8 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
 
 /// Fails unless a server called `name` is in use, is leaving or is in one of the `other` pools.
 pub(super) fn expect_server(admin: &Admin, other: &[PoolView], name: &str) -> Result<(), Refusal> {
-    let (config, progress) = (
-        admin.shared.config.load(),
-        admin.shared.change.progress.borrow().clone(),
-    );
+    let config = admin.shared.config.load();
+    let progress = admin.shared.change.progress.borrow().clone();
     let used = config
         .pools
         .iter()

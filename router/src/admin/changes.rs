@@ -39,7 +39,8 @@ pub(super) fn to_json(admin: &Admin) -> Value {
     let Some(database) = &admin.shared.database else {
         return Value::Null;
     };
-    let (counts, log) = (&database.counts, &database.log);
+    let counts = &database.counts;
+    let log = &database.log;
     let mut delay = Totals::default();
     log.delay_us.add_to(&mut delay);
     let mut age = Totals::default();

@@ -32,8 +32,10 @@ pub(super) async fn of_router(State(admin): State<Admin>, recorder: Extension<Ar
 
 /// The traffic of this router, and all that may be wrong with it.
 fn report(admin: &Admin, recorder: &Recorder) -> Report {
-    let (shared, config) = (&admin.shared, admin.shared.config.load());
-    let (ejected, drained) = (shared.ejected.load(), shared.drained.lock().clone());
+    let shared = &admin.shared;
+    let config = admin.shared.config.load();
+    let ejected = shared.ejected.load();
+    let drained = shared.drained.lock().clone();
     let unused = config.servers().filter_map(|(pool, server)| {
         let why = match shared.registry.state(&server.name) {
             _ if drained.contains(&server.name) => Unused::Drained,
@@ -48,7 +50,8 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         };
         Some((server.name.clone(), why))
     });
-    let (status, own) = (shared.status.lock().clone(), routers::Report::of(admin, recorder));
+    let status = shared.status.lock().clone();
+    let own = routers::Report::of(admin, recorder);
     let progress = shared.change.progress.borrow().clone();
     let moved_names = progress.moved_names.into_iter().map(|moved| {
         build!(MovedName {
@@ -139,11 +142,9 @@ pub(super) async fn of_cluster(
     recorder: Extension<Arc<Recorder>>,
     latencies: Extension<Arc<Latencies>>,
 ) -> Response {
-    let (shared, config, others) = (
-        &admin.shared,
-        admin.shared.config.load_full(),
-        peers::others(&admin),
-    );
+    let shared = &admin.shared;
+    let config = admin.shared.config.load_full();
+    let others = peers::others(&admin);
     let medians = latencies.medians(shared);
     let (answers, pools) = tokio::join!(
         peers::ask_all(&others, "/checks"),
@@ -256,11 +257,12 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
                         .map(|admin| ("dashboard".to_owned(), json!(admin))),
                 );
                 let (program, version) = contents.release.unzip();
-                (server.program, server.version) = (program, version.flatten());
+                server.program = program;
+                server.version = version.flatten();
                 // A replaced server has the name of its successor.
-                let latency = match medians.get(&server.name).filter(|_| !server.leaves) {
-                    Some(median) => Some(*median),
-                    None => round_trip(shared, &used).await,
+                let latency = match medians.get(&server.name) {
+                    Some(median) if !server.leaves => Some(*median),
+                    _ => round_trip(shared, &used).await,
                 };
                 server.latency_seconds = latency.map(|time| time.as_secs_f64());
             }

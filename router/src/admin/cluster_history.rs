@@ -39,7 +39,11 @@ pub(super) struct Record {
 impl Record {
     /// Loads the history from the state directory, and records until the runtime stops.
     pub(super) fn start(admin: &Admin, recorder: &Arc<Recorder>) -> Arc<Self> {
-        let directory = state_directory(&admin.shared).filter(|_| admin.member.is_some());
+        let directory = if admin.member.is_some() {
+            state_directory(&admin.shared)
+        } else {
+            None
+        };
         let loaded = directory.as_deref().map(load_cluster).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
             warn!(%error, "cannot read the file `cluster-history` in the --state directory: the charts get their past from another member");
@@ -95,41 +99,49 @@ impl Drop for SavedAtEnd {
 }
 
 async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
-    let (SavedAtEnd(record), shared) = (&record, &admin.shared);
+    let SavedAtEnd(record) = &record;
+    let shared = &admin.shared;
     // The first step with more machines than the one before ends a gap, which another member may not have had.
-    let (mut counted_before, mut wants_fill) = (0, true);
+    let mut counted_before = 0;
+    let mut wants_fill = true;
     for round in 1_u64.. {
         let since = clock::unix().saturating_sub(ASK_AFTER);
         let next = Duration::from_secs((since.as_secs() / STEP_SECONDS + 1) * STEP_SECONDS);
         sleep(next - since).await;
-        let (now, others) = (clock::unix().as_secs(), others(&admin));
+        let now = clock::unix().as_secs();
+        let others = others(&admin);
         let own = LastStep::of(&recorder.history());
         let answers = ask_all(&others, "/history/step").await;
         // The sum of a cluster with an earlier release is made when the dashboard asks for it.
-        let is_mixed = (answers.iter()).any(|it| it.as_ref().is_err_and(|why| why.is_unknown_path()));
+        let is_mixed = (answers.iter()).any(|answer| answer.as_ref().is_err_and(|why| why.is_unknown_path()));
         let mut names = BTreeSet::from([shared.control_settings.name.as_str()]);
-        let (mut steps, mut answering) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut answering = Vec::new();
         for (other, answer) in others.iter().zip(answers) {
             let step = answer
                 .ok()
-                .and_then(|mut it| serde_json::from_value(it["step"].take()).ok());
+                .and_then(|mut body| serde_json::from_value(body["step"].take()).ok());
             // The former process of a restarted member may still be listed, with the same address.
-            if let Some(step) = step.filter(|_| names.insert(&other.record.name)) {
+            if let Some(step) = step
+                && names.insert(&other.record.name)
+            {
                 steps.push(step);
                 answering.push(other);
             }
         }
-        match own.filter(|_| !is_mixed) {
-            Some(own) => {
+        match own {
+            Some(own) if !is_mixed => {
                 let machines = machines(shared, &recorder, &others, names.len());
                 record.history.lock().record(now, &own, &steps, machines);
             }
-            None => record.history.lock().advance(now),
+            _ => record.history.lock().advance(now),
         }
         wants_fill |= steps.len() > std::mem::replace(&mut counted_before, steps.len());
         // The choice is random, so that no member is asked by all.
         let source = usize::try_from(host::random::u64() % answering.len().max(1) as u64).unwrap_or(0);
-        if let Some(other) = answering.get(source).filter(|_| wants_fill) {
+        if let Some(other) = answering.get(source)
+            && wants_fill
+        {
             wants_fill = !record.fill_from(other).await;
         }
         if round.is_multiple_of(SAVE_STEPS) {
@@ -142,7 +154,8 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
 /// The state of the machines now, of which `counted` have given their figures.
 #[expect(clippy::cast_precision_loss, reason = "figures for a chart")]
 fn machines(shared: &Shared, recorder: &Recorder, others: &[Other], counted: usize) -> Machines {
-    let (config, progress) = (shared.config.load(), shared.change.progress.borrow().clone());
+    let config = shared.config.load();
+    let progress = shared.change.progress.borrow().clone();
     let Some(view) = config.pools.first() else {
         return Machines::default();
     };

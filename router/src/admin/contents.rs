@@ -63,7 +63,7 @@ pub(super) async fn of_cluster(State(admin): State<Admin>) -> Response {
     let answers = answers
         .iter()
         .flatten()
-        .filter(|it| processes.insert(it["process"].as_str()));
+        .filter(|answer| processes.insert(answer["process"].as_str()));
     let servers = answers.map(|answer| &answer["server"]).chain([&own]);
     let servers = Vec::from_iter(servers.filter_map(|server| Held::deserialize(server).ok()));
     answer(
@@ -75,7 +75,8 @@ pub(super) async fn of_cluster(State(admin): State<Admin>) -> Response {
 /// Weighs each server by what it holds. The largest prefix comes first, and the other keys last.
 fn sum(servers: &[Held]) -> Vec<Prefix> {
     let total = |of: fn(&Held) -> f64| servers.iter().map(of).sum::<f64>().max(1.0);
-    let (bytes, items) = (total(|held| held.item_bytes), total(|held| held.items));
+    let bytes = total(|held| held.item_bytes);
+    let items = total(|held| held.items);
     let mut sums = BTreeMap::<_, Prefix>::new();
     for held in servers {
         for part in &held.contents.prefixes {

@@ -50,14 +50,12 @@ struct Promote {
 }
 
 pub(super) async fn promote(State(admin): State<Admin>, body: Posted) -> Answer {
-    let (
-        role,
-        Promote {
-            force,
-            dry_run,
-            relieve,
-        },
-    ) = (role(&admin).map_err(bad)?, body.read()?);
+    let role = role(&admin).map_err(bad)?;
+    let Promote {
+        force,
+        dry_run,
+        relieve,
+    } = body.read()?;
     if admin.unready() == Some(Unready::Draining) {
         return Err(Refusal(
             StatusCode::CONFLICT,
@@ -92,7 +90,8 @@ struct Records {
 }
 
 pub(super) async fn records(State(admin): State<Admin>, body: Posted) -> Answer {
-    let (role, Records { successor }) = (role(&admin).map_err(bad)?, body.read()?);
+    let role = role(&admin).map_err(bad)?;
+    let Records { successor } = body.read()?;
     Ok(Json(to_its_end(async move { role.holdings(successor).await }).await?).into_response())
 }
 

@@ -44,7 +44,8 @@ struct Request {
 }
 
 pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answer {
-    let (shared, Request { prefix, dry_run }) = (&admin.shared, body.read()?);
+    let shared = &admin.shared;
+    let Request { prefix, dry_run } = body.read()?;
     admin.expect_writable()?;
     let patterns = patterns(shared, &prefix)?;
     expect_ready(shared)?;
@@ -142,7 +143,8 @@ async fn proxies(shared: &Shared, servers: &[Arc<Server>]) -> Vec<String> {
 
 /// Counts the matching keys among the first ones that a server lists.
 async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counted {
-    let (mut examined, mut matching) = (0, 0_u64);
+    let mut examined = 0;
+    let mut matching = 0_u64;
     let examine = async {
         let mut list = KeyList::begin(key_list::open(server, &shared.settings.tls).await?).await?;
         while examined < EXAMINED_MAX {

@@ -59,7 +59,8 @@ async fn carry_out(admin: &Admin, key: &[u8]) -> Result<(), String> {
 async fn ask_worker(admin: &Admin, key: &[u8]) -> io::Result<Vec<u8>> {
     let stopping = || io::Error::other("the router is stopping");
     let mut stream = admin.control.workers.0.first().ok_or_else(stopping)?.connect()?;
-    let (mut request, mut reply) = (BytesMut::new(), Vec::new());
+    let mut request = BytesMut::new();
+    let mut reply = Vec::new();
     encode(key, &mut request);
     stream.write_all(&request).await?;
     match BufReader::new(stream).read_until(b'\n', &mut reply).await? {

@@ -84,8 +84,12 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     for (pool, list) in &lists {
         definition = definition.with_list(pool, list.clone());
     }
-    let removed = request.servers.iter().filter(|_| edit == Edit::Remove);
-    for name in removed.clone() {
+    let removed: &[String] = if edit == Edit::Remove {
+        &request.servers
+    } else {
+        &[]
+    };
+    for name in removed {
         expect_server(admin, &before.pools, name)?;
         definition = definition.without_server(name);
     }
@@ -105,7 +109,9 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         new_address::check(admin, before, after).await.map_err(bad)?;
     }
     let fewer_replicas = edited.iter().filter_map(|(before, after)| {
-        let (pool, servers, replicas) = (&after.pool.name, after.pool.servers.len(), before.replicas());
+        let pool = &after.pool.name;
+        let servers = after.pool.servers.len();
+        let replicas = before.replicas();
         (servers < replicas)
             .then(|| format!("pool {pool} will keep only {servers} of its {replicas} replicas of each key"))
     });
@@ -129,8 +135,10 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
             }),
         ));
     }
-    for name in removed.filter(|_| request.how == KeyMigration::Copy) {
-        admin.control.leave(name.clone()).await?;
+    if request.how == KeyMigration::Copy {
+        for name in removed {
+            admin.control.leave(name.clone()).await?;
+        }
     }
     for (pool, list) in lists {
         let change = ListChange {
@@ -302,7 +310,11 @@ fn add_to(list: &mut ServerList, entry: &str, weight: Option<f64>) -> Result<(),
         Some((place, old)) if old.address == new.address => {
             if let Some(zone) = new.zone.filter(|zone| old.zone.as_ref() != Some(zone)) {
                 let listed = &list.servers[place];
-                let without_zone = listed.rsplit_once('@').filter(|_| old.zone.is_some());
+                let without_zone = if old.zone.is_some() {
+                    listed.rsplit_once('@')
+                } else {
+                    None
+                };
                 list.servers[place] = format!(
                     "{}@{zone}",
                     without_zone.map_or(listed.as_str(), |(start, _)| start)

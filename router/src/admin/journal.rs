@@ -147,7 +147,8 @@ impl Story {
     }
 
     fn observe(&mut self, facts: Facts, now: Instant) -> Vec<News> {
-        let (last, mut news) = (self.seen[0].1, Vec::new());
+        let last = self.seen[0].1;
+        let mut news = Vec::new();
         if self.down.is_none() && (is_down(facts.state) || facts.times_down > last.times_down) {
             self.down = Some(self.span(now, facts.silent_for));
             let has_timed_out = match facts.state {
@@ -199,10 +200,8 @@ impl Drop for Stories {
         for (server, story) in self.1.values() {
             let Some(span) = story.down else { continue };
             let (_, last) = story.seen[0];
-            let (errors, failures) = (
-                errors(&self.0, server).max(last.errors),
-                failures(&self.0).max(last.failures),
-            );
+            let errors = errors(&self.0, server).max(last.errors);
+            let failures = failures(&self.0).max(last.failures);
             let line = EventLine {
                 seconds: Some(span.length(clock::now()).as_secs()),
                 failed_requests: Some(span.failed_requests(Facts {
@@ -344,8 +343,10 @@ async fn log(shared: &Shared, server: &Server, news: News) {
 /// The servers that a resize takes out. It still needs them, so their outages matter.
 fn leaving(shared: &Shared, config: &Config) -> Vec<Arc<Server>> {
     let is_resizing = !shared.change.progress.borrow().pools.is_empty();
-    let pools = config.pools.iter().filter(|_| is_resizing);
-    let leaving = pools.flat_map(|view| change::leaving(shared, view));
+    if !is_resizing {
+        return Vec::new();
+    }
+    let leaving = config.pools.iter().flat_map(|view| change::leaving(shared, view));
     leaving.filter_map(|(_, server)| server).collect()
 }
 
@@ -381,39 +382,41 @@ async fn ask_still_down<'s>(
 
 /// Runs until the runtime stops.
 pub(crate) async fn write(shared: Arc<Shared>) {
-    let (mut stories, mut last_look) = (Stories(Arc::clone(&shared), HashMap::new()), None);
+    let mut stories = Stories(Arc::clone(&shared), HashMap::new());
+    let mut last_look = None;
     loop {
         shared.next_beat(PERIOD).await;
         let config = shared.config.load_full();
-        let (leaving, listed) = (
-            leaving(&shared, &config),
-            config.servers().map(|(_, server)| server),
-        );
+        let leaving = leaving(&shared, &config);
+        let listed = config.servers().map(|(_, server)| server);
         let servers = BTreeMap::from_iter(leaving.iter().chain(listed).map(|server| (&server.name, server)));
         let began = shared.registry.still_down.lock().clone();
         let down_for =
             |name: &String| Some(clock::unix().saturating_sub(Duration::from_secs(*began.get(name)?)));
         let still_down = ask_still_down(&shared, &servers).await;
-        for (server, error) in still_down.into_iter().filter(|_| last_look.is_none()) {
-            let line = EventLine {
-                cause: Some(error),
-                seconds: down_for(&server.name).map(|time| time.as_secs()),
-                ..EventLine::new(STILL_DOWN, format!("{} is still down", server.name))
-            };
-            line.at(server).log(Tone::Bad);
+        if last_look.is_none() {
+            for (server, error) in still_down {
+                let line = EventLine {
+                    cause: Some(error),
+                    seconds: down_for(&server.name).map(|time| time.as_secs()),
+                    ..EventLine::new(STILL_DOWN, format!("{} is still down", server.name))
+                };
+                line.at(server).log(Tone::Bad);
+            }
         }
-        let (pending, now, look) = (shared.pending(), clock::now(), clock::micros());
+        let pending = shared.pending();
+        let now = clock::now();
+        let look = clock::micros();
         let pending = HashMap::<_, _>::from_iter(pending.iter().map(|status| (&status.server, status)));
-        let (mut before, mut lines) = (std::mem::take(&mut stories.1), Vec::new());
+        let mut before = std::mem::take(&mut stories.1);
+        let mut lines = Vec::new();
         for (name, server) in servers {
-            let (key, facts) = (
-                (name.clone(), server.address.clone()),
-                facts(
-                    &shared,
-                    server,
-                    pending.get(name).copied(),
-                    last_look.unwrap_or(0),
-                ),
+            let key = (name.clone(), server.address.clone());
+            let facts = facts(
+                &shared,
+                server,
+                pending.get(name).copied(),
+                last_look.unwrap_or(0),
             );
             let mut story = match (before.remove(&key), last_look) {
                 (Some((_, story)), _) => story,

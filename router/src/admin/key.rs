@@ -50,7 +50,8 @@ pub(super) fn posted_key(body: &Posted) -> Result<Vec<u8>, Refusal> {
 
 pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer {
     let key = posted_key(&body)?;
-    let (shared, config) = (&admin.shared, admin.shared.config.load_full());
+    let shared = &admin.shared;
+    let config = admin.shared.config.load_full();
     // A delete also reaches the servers that gets do not ask at the moment.
     let mut places = Vec::new();
     for op in [Op::Get, Op::Delete] {
@@ -98,7 +99,8 @@ async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option
         }
     }
     let reply = connection.reply().await?;
-    let (kind, bytes) = (reply.kind, reply.bytes.clone());
+    let kind = reply.kind;
+    let bytes = reply.bytes.clone();
     let item = match (Reply::encoded(kind, bytes)).item() {
         Some(item) => item,
         None if matches!(kind, Kind::Miss | Kind::Hit) => return Ok(None),

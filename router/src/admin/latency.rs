@@ -29,7 +29,8 @@ impl Latencies {
     /// Reads the counters until the runtime stops.
     pub(super) fn start(shared: &Arc<Shared>) -> Arc<Self> {
         let latencies = Arc::<Self>::default();
-        let (kept, shared) = (Arc::clone(&latencies), Arc::clone(shared));
+        let kept = Arc::clone(&latencies);
+        let shared = Arc::clone(shared);
         tokio::spawn(async move {
             loop {
                 kept.add(reading(&shared));

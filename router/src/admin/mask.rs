@@ -38,8 +38,11 @@ impl Mask<'_> {
                 false => kind + HIDDEN,
             }
         };
-        let rows = events.as_array_mut().filter(|_| self.0 == Sees::MaskedKeys);
-        let keys = rows
+        if self.0 != Sees::MaskedKeys {
+            return;
+        }
+        let keys = events
+            .as_array_mut()
             .into_iter()
             .flatten()
             .filter_map(|event| event.pointer_mut("/about/keys")?.as_array_mut());
@@ -54,8 +57,10 @@ impl Mask<'_> {
     }
 
     fn each(&self, rows: &mut Value, field: &str, masked: impl Fn(&str) -> Option<String>) {
-        let rows = rows.as_array_mut().filter(|_| self.0 == Sees::MaskedKeys);
-        for row in rows.into_iter().flatten() {
+        if self.0 != Sees::MaskedKeys {
+            return;
+        }
+        for row in rows.as_array_mut().into_iter().flatten() {
             if let Some(text) = row[field].as_str().and_then(&masked) {
                 row[field] = text.into();
             }

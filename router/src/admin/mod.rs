@@ -600,8 +600,9 @@ fn discard_pending(admin: &Admin, body: &Posted) -> Result<u64, Refusal> {
         let is_in_pool = wanted.pool.as_ref().is_none_or(|pool| *pool == status.pool);
         is_in_pool && status.server == wanted.server
     });
-    if let Some(mark) =
-        FailoverMark::of(invalidations).filter(|_| found.is_empty() && wanted.server == "failover")
+    if let Some(mark) = FailoverMark::of(invalidations)
+        && found.is_empty()
+        && wanted.server == "failover"
     {
         return Ok(u64::from(mark.disown()));
     }

@@ -33,7 +33,8 @@ pub(super) async fn check(admin: &Admin, before: &PoolView, after: &PoolView) ->
         if !is_new(new) {
             continue;
         }
-        let (address, mut all) = (&new.address, servers.iter().zip(&resolved));
+        let address = &new.address;
+        let mut all = servers.iter().zip(&resolved);
         if let Some((same, _)) =
             all.find(|(other, theirs)| other.name != new.name && !theirs.is_disjoint(addresses))
         {

@@ -54,7 +54,8 @@ impl Readings {
     /// Reads the counters until the runtime stops.
     pub(crate) fn start(shared: &Arc<Shared>) -> Arc<Self> {
         let readings = Arc::<Self>::default();
-        let (kept, shared) = (Arc::clone(&readings), Arc::clone(shared));
+        let kept = Arc::clone(&readings);
+        let shared = Arc::clone(shared);
         tokio::spawn(async move {
             loop {
                 kept.add(reading(&shared.registry));

@@ -32,7 +32,8 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
     let Some(cluster) = &admin.shared.cluster else {
         return Vec::new();
     };
-    let (view, own) = (cluster.asked_view(), &admin.shared.control_settings.router);
+    let view = cluster.asked_view();
+    let own = &admin.shared.control_settings.router;
     let others = view
         .routers
         .iter()
@@ -114,10 +115,8 @@ impl Other {
         )
         .await?;
         let answer: Value = serde_json::from_str(&body).unwrap_or_default();
-        let (process, id) = (
-            answer["process"].as_str().unwrap_or_default(),
-            self.process.split('-').next(),
-        );
+        let process = answer["process"].as_str().unwrap_or_default();
+        let id = self.process.split('-').next();
         match process == self.process || self.is_outdated && process.split('-').next() == id {
             true => Ok(answer),
             false => Err(Unanswered::OtherProcess(address)),

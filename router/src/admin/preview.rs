@@ -51,19 +51,18 @@ pub(super) async fn of(
     let outcome = rings.map(|(before, after)| Outcome::of(before, after, &Vec::from_iter(used)));
     let has_unclean = shared.change.progress.borrow().unclean > 0;
     let lacks = servers.iter().enumerate().map(async |(place, server)| {
-        let outcome = outcome
-            .as_ref()
-            .filter(|_| reports[place].is_ok() && !proxies[place])?;
+        if reports[place].is_err() || proxies[place] {
+            return None;
+        }
+        let outcome = outcome.as_ref()?;
         let has_items = reports[place].as_ref().is_ok_and(|report| report.items > 0);
         if outcome.takes[place]
             && let Some(lack) = lacks_to_take(shared, server).await
         {
             return Some(lack);
         }
-        let (gives, may_be_emptied) = (
-            outcome.given[place] > 0.0,
-            outcome.takes[place] && has_unclean && has(before, server),
-        );
+        let gives = outcome.given[place] > 0.0;
+        let may_be_emptied = outcome.takes[place] && has_unclean && has(before, server);
         if !has_items || !gives && !may_be_emptied {
             return None;
         }
@@ -77,7 +76,8 @@ pub(super) async fn of(
     let lacks = join_all(lacks).await;
     let held = Vec::from_iter(reports.iter().filter_map(|report| report.as_ref().ok()));
     let demand = |place: usize| {
-        let (outcome, report) = (outcome.as_ref()?, reports[place].as_ref().ok()?);
+        let outcome = outcome.as_ref()?;
+        let report = reports[place].as_ref().ok()?;
         let kept = if has(before, servers[place]) {
             report.room?.0
         } else {
@@ -123,24 +123,26 @@ pub(super) async fn of(
     let staying = (0..servers.len()).filter(|place| has(after, servers[*place]));
     let excess = staying.map(|place| Some(demand(place)?.excess_bytes));
     let excess: Option<u64> = excess.sum();
+    let feasible = if lacks.iter().all(Option::is_none) {
+        outcome.as_ref()
+    } else {
+        None
+    };
     build!(api::Pool {
         name: after.pool.name.clone(),
         copies: after.replicas(),
         moved_share: outcome.as_ref().map(|outcome| outcome.moved),
         has_room: excess.map(|bytes| bytes == 0),
         excess_bytes: excess,
-        copy_s: outcome
-            .as_ref()
-            .filter(|_| lacks.iter().all(Option::is_none))
-            .map(|outcome| {
-                let held = |report: &Contents| (report.items, report.room.map_or(0, |(used, _)| used));
-                let held = reports.iter().map(|report| report.as_ref().map_or((0, 0), held));
-                let moving = outcome.given.iter().zip(held);
-                expected_seconds(
-                    &Vec::from_iter(moving.map(|(share, held)| part_of(held, *share))),
-                    shared.settings.warm_rate,
-                )
-            }),
+        copy_s: feasible.map(|outcome| {
+            let held = |report: &Contents| (report.items, report.room.map_or(0, |(used, _)| used));
+            let held = reports.iter().map(|report| report.as_ref().map_or((0, 0), held));
+            let moving = outcome.given.iter().zip(held);
+            expected_seconds(
+                &Vec::from_iter(moving.map(|(share, held)| part_of(held, *share))),
+                shared.settings.warm_rate,
+            )
+        }),
         servers: Vec::from_iter(described),
     })
 }
@@ -241,19 +243,26 @@ impl Outcome {
             };
             keys.map(of).collect()
         };
-        let (old, new) = (owners(before), owners(after));
+        let old = owners(before);
+        let new = owners(after);
         let mut held = vec![0_u32; servers.len()];
         old.iter().flatten().for_each(|place| held[*place] += 1);
         // Each sample stands for an equal part of its server's bytes.
         let size = |place: usize| {
-            Some(servers[place].1.filter(|_| held[place] > 0)? as f64 / f64::from(held[place]))
+            if held[place] == 0 {
+                return None;
+            }
+            Some(servers[place].1? as f64 / f64::from(held[place]))
         };
         let mean =
             |sizes: Vec<f64>| (!sizes.is_empty()).then(|| sizes.iter().sum::<f64>() / sizes.len() as f64);
         // The keys of a server that does not answer will be stored again, and are taken to have the usual size.
         let usual = mean((0..servers.len()).filter_map(size).collect()).unwrap_or(0.0);
-        let (mut moved, mut holds, mut bytes) = (0_u32, vec![0_u32; servers.len()], vec![0.0; servers.len()]);
-        let (mut given, mut takes) = (vec![0.0; servers.len()], vec![false; servers.len()]);
+        let mut moved = 0_u32;
+        let mut holds = vec![0_u32; servers.len()];
+        let mut bytes = vec![0.0; servers.len()];
+        let mut given = vec![0.0; servers.len()];
+        let mut takes = vec![false; servers.len()];
         let mut taken = vec![0.0; servers.len()];
         for (old, new) in old.iter().zip(&new) {
             let replicas = new.iter().filter(|place| !old.contains(place)).count() as f64;
@@ -265,7 +274,10 @@ impl Outcome {
                 holds[place] += 1;
                 takes[place] |= !old.contains(&place);
                 taken[place] += if old.contains(&place) { 0.0 } else { copied };
-                bytes[place] += size(place).filter(|_| old.contains(&place)).unwrap_or(copied);
+                bytes[place] += match size(place) {
+                    Some(own_size) if old.contains(&place) => own_size,
+                    _ => copied,
+                };
             }
         }
         let share = |count: u32| f64::from(count) / f64::from(SAMPLES);

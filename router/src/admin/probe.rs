@@ -118,7 +118,8 @@ fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> (String, Option<String
 /// The shortest of a few round trips. A single one may have waited for this router's processor.
 pub(super) async fn round_trip(shared: &Shared, server: &Server) -> Option<Duration> {
     let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
-    let (mut shortest, until) = (Duration::MAX, clock::now() + ROUND_TRIPS_WITHIN);
+    let mut shortest = Duration::MAX;
+    let until = clock::now() + ROUND_TRIPS_WITHIN;
     for _ in 0..ROUND_TRIPS {
         let asked = clock::now();
         connection.version().await.ok()?;

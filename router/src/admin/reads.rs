@@ -97,7 +97,8 @@ impl Readings {
 
     /// The gets per second of each pool.
     pub(super) fn rates(&self, shared: &Shared) -> ByPool {
-        let (now, mut pools) = (clock::now(), counted(shared));
+        let now = clock::now();
+        let mut pools = counted(shared);
         for (name, reads) in &mut pools {
             let mut earlier = self
                 .0

@@ -50,7 +50,8 @@ pub(super) fn coordinator(text: &str) -> Result<Coordinator, String> {
         return Ok(Coordinator::Own);
     }
     if text == "kubernetes" {
-        let (namespace, name) = (None, "hearth".to_owned());
+        let namespace = None;
+        let name = "hearth".to_owned();
         return Ok(Coordinator::Kubernetes { namespace, name });
     }
     match text.split_once("://") {
@@ -109,7 +110,8 @@ mod tests {
         assert_eq!(coordinator("http://a:1,b:2"), Ok(several));
         assert_eq!(coordinator("etcd://h1:2379,h2:2379"), Ok(etcd(false)));
         assert_eq!(coordinator("etcds://h1:2379,h2:2379"), Ok(etcd(true)));
-        let (namespace, name) = (Some("shop".to_owned()), "cache".to_owned());
+        let namespace = Some("shop".to_owned());
+        let name = "cache".to_owned();
         let named = coordinator("kubernetes://shop/cache");
         assert_eq!(named, Ok(Coordinator::Kubernetes { namespace, name }));
         for wrong in [

@@ -73,7 +73,8 @@ fn present_paths(module: &str) -> impl Iterator<Item = String> {
 /// # Errors
 /// An unknown level, with the known ones.
 pub(crate) fn levels(text: &str) -> Result<Targets, String> {
-    let (mut default, mut modules) = (LevelFilter::INFO, Vec::new());
+    let mut default = LevelFilter::INFO;
+    let mut modules = Vec::new();
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.split_once('=') {
             Some((module, named)) => modules.push((module.trim(), level(named)?)),

@@ -918,7 +918,8 @@ fn command() -> Command {
         .args(printed.map(|option| option.help_heading(heading::CHECKS)));
     command.mut_args(|option| {
         let text = |help: Option<&StyledStr>| help.map(ToString::to_string).unwrap_or_default();
-        let (first, all) = (text(option.get_help()), text(option.get_long_help()));
+        let first = text(option.get_help());
+        let all = text(option.get_long_help());
         let rest = all.strip_prefix(&first).unwrap_or_default().replace("\n\n", "\n");
         let value = option.get_default_values().first();
         let value = value.map(|value| format!(" [default: {}]", value.to_string_lossy()));

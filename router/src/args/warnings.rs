@@ -7,7 +7,8 @@ use super::Options;
 /// One line for the log about each such option.
 pub(crate) fn of(options: &Options) -> Vec<String> {
     let usual = Options::default();
-    let (has_nodes, has_tls) = (options.embedded.is_some(), options.tls_port.is_some());
+    let has_nodes = options.embedded.is_some();
+    let has_tls = options.tls_port.is_some();
     let saves = options.spool.is_some() || options.coordinator.is_some();
     let is_hashed = options.config.is_none() && options.replicated.is_empty();
     let without_effect = [

@@ -126,7 +126,9 @@ mod tests {
     };
 
     fn record(address: &str, phase: Phase) -> PoolRecord {
-        let (name, address, weight) = ("a".to_owned(), address.to_owned(), cluster::Weight::default());
+        let name = "a".to_owned();
+        let address = address.to_owned();
+        let weight = cluster::Weight::default();
         let server = Server {
             name,
             address,
@@ -138,7 +140,8 @@ mod tests {
     }
 
     fn answer_to(placement: Option<Placement>, seen: &Observed, situation: Situation) -> Option<bool> {
-        let (mut requests, (answer, _caller)) = (AdminRequests::default(), oneshot::channel());
+        let mut requests = AdminRequests::default();
+        let (answer, _caller) = oneshot::channel();
         requests.wait("p".to_owned(), placement, answer);
         let answered = requests.take_answered(seen, situation).pop();
         assert_eq!(requests.waiters.len(), usize::from(answered.is_none()));
@@ -209,7 +212,8 @@ mod tests {
 
     #[test]
     fn a_request_is_forgotten_when_its_caller_gives_up() {
-        let (mut requests, (answer, _)) = (AdminRequests::default(), oneshot::channel());
+        let mut requests = AdminRequests::default();
+        let (answer, _) = oneshot::channel();
         requests.wait(
             "p".to_owned(),
             Some(Placement::after(&record("a:1", Phase::Steady))),

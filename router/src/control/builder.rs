@@ -66,7 +66,8 @@ impl Builder {
     }
 
     fn with_names(&self, mut live: LiveState) -> LiveState {
-        (live.names, live.machines) = (self.shared.names.table(), Arc::clone(&self.machines));
+        live.names = self.shared.names.table();
+        live.machines = Arc::clone(&self.machines);
         live
     }
 
@@ -188,7 +189,8 @@ impl Builder {
         let mut patched = base.clone();
         let mut differing = Vec::new();
         for view in &config.pools {
-            let (name, found) = (&view.pool.name, Placement::of(view, self.deployment));
+            let name = &view.pool.name;
+            let found = Placement::of(view, self.deployment);
             let listed = layout.shape.0.get(name).map(|shape| &shape.servers);
             if let Some(placement) = recorded(name, &found).filter(|placement| *placement != found) {
                 patched = placement.put_into(patched, name, &self.settings);
@@ -245,7 +247,8 @@ impl Builder {
             }
         }
         for (name, record) in records.iter().filter(|(_, record)| record.phase != Phase::Steady) {
-            let (before, after) = (Placement::before(record), Placement::after(record));
+            let before = Placement::before(record);
+            let after = Placement::after(record);
             let moving = match known.remove(name) {
                 _ if layout.record_of(name).is_none() || record.hash == SCATTERED => None,
                 Some((old, new, moving))

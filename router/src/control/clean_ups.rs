@@ -88,7 +88,7 @@ fn is_same_role((pool, share): &Role, (other_pool, other): &Role) -> bool {
 pub(super) struct Shares(BTreeMap<String, Vec<Role>>);
 
 impl Shares {
-    /// Collects the key sets of all servers in `config`. During a change of servers, a server owns its keys in
+    /// Collects the key sets of all servers in `pools`. During a change of servers, a server owns its keys in
     /// both the old and the new hash ring.
     pub(super) fn of<'c>(
         pools: impl IntoIterator<Item = &'c PoolView>,
@@ -113,16 +113,15 @@ impl Shares {
 
     /// What the server at `address` loses in one role when `next` follows, although other roles could hide that.
     pub(super) fn losses(&self, address: &str, next: &Self) -> Vec<Loss> {
-        let (server, now) = (
-            Address::written(address),
-            next.0.get(address).map_or(&[][..], Vec::as_slice),
-        );
+        let server = Address::written(address);
+        let now = next.0.get(address).map_or(&[][..], Vec::as_slice);
         let loss = |had: &Role| {
             let shares = |is_same| {
                 let roles = now.iter().filter(move |role| is_same_role(had, role) == is_same);
                 Vec::from_iter(roles.map(|(_, share)| share.clone()))
             };
-            let (kept, others) = (shares(true), shares(false));
+            let kept = shares(true);
+            let others = shares(false);
             let is_hidden = !are_within(&others, &kept, &server)
                 && !are_within(std::slice::from_ref(&had.1), &kept, &server);
             // A role that no server has any more was ended by an edit of the routes.
@@ -608,7 +607,8 @@ mod tests {
     #[test]
     fn a_server_forgets_exactly_the_keys_that_it_had_and_lost_at_some_time() {
         let pools = ["a b", "a b c", "a c", "a b c d", "a d", "a b"];
-        let (clean_ups, all) = (after(pools), pools.map(|pool| shares(pool).at("a:1")));
+        let clean_ups = after(pools);
+        let all = pools.map(|pool| shares(pool).at("a:1"));
         let stale = clean_ups.get("a:1").unwrap();
         for key in (0..2000).map(|number| format!("key:{number}").into_bytes()) {
             let had = all.each_ref().map(|shares| stale.has(shares, &key));

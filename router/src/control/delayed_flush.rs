@@ -90,13 +90,17 @@ mod tests {
             (Some(900), false, Step::Flush, None),
             (Some(1000), true, Step::Idle, None),
         ] {
-            let (mut timer, mut pending) = (FlushTimer::default(), due_unix.map(flush));
+            let mut timer = FlushTimer::default();
+            let mut pending = due_unix.map(flush);
             assert_eq!(
                 timer.poll(&mut pending, |_| is_covered, NOW),
                 step,
                 "{due_unix:?}"
             );
-            assert_eq!((timer.due_unix(), pending.map(|it| it.due_unix)), (kept, kept));
+            assert_eq!(
+                (timer.due_unix(), pending.map(|flush| flush.due_unix)),
+                (kept, kept)
+            );
         }
     }
 

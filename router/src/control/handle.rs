@@ -256,7 +256,8 @@ impl Control {
         // Hold the lock, so that concurrent reloads apply versions of the file in the order in which they were
         // read.
         let _exclusive = file.exclusive.lock().await;
-        let (shared, watched) = (Arc::clone(&self.shared), Arc::clone(&file));
+        let shared = Arc::clone(&self.shared);
+        let watched = Arc::clone(&file);
         let read = tokio::task::spawn_blocking(move || {
             let _ = shared.settings.tls.reread(mode);
             watched.read(mode, &shared.settings.outside)

@@ -21,7 +21,10 @@ pub(super) fn has_failed(seen: &Observed, job: &Job) -> bool {
 
 /// When a job that cannot begin may report that. Some jobs are repeated as soon as they end, so a second failure waits.
 pub(super) fn may_fail_at(seen: &Observed, job: &Job) -> Option<Instant> {
-    let (_, ended) = seen.outcomes.get(job).filter(|_| has_failed(seen, job))?;
+    if !has_failed(seen, job) {
+        return None;
+    }
+    let (_, ended) = seen.outcomes.get(job)?;
     Some(*ended + FAILS_AGAIN_AFTER)
 }
 
@@ -174,7 +177,8 @@ mod tests {
     fn table(jobs: &[Job]) -> JobTable<usize> {
         let mut table = JobTable::new(CopyLimit::new(Duration::MAX));
         for (task, job) in jobs.iter().enumerate() {
-            let (copying, version) = (job.copies_in().map(|_| Arc::default()), None);
+            let copying = job.copies_in().map(|_| Arc::default());
+            let version = None;
             table.on_start(
                 job.clone(),
                 Attempt {
@@ -195,7 +199,8 @@ mod tests {
             (copy("a:1", 1), true, false, false),
             (copy("a:1", 1), false, false, true),
         ] {
-            let (mut table, mut aborted) = (table(std::slice::from_ref(&job)), false);
+            let mut table = table(std::slice::from_ref(&job));
+            let mut aborted = false;
             let needed = BTreeSet::from_iter(is_needed.then(|| job.clone()));
             table.stop_all_but(&needed, |_| aborted = true);
             assert_eq!(

@@ -228,11 +228,13 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
 
 /// Deletes the possibly stale keys that `stale` describes from the server.
 pub(super) async fn clean(shared: &Shared, server: &Server, stale: StaleKeys, order: SweepOrder) -> Outcome {
-    let (name, emptied) = (&server.name, stale.keeps_nothing());
+    let name = &server.name;
+    let emptied = stale.keeps_nothing();
     let is_awaited = order.pace == Pace::Hurry;
     let swept = shared.invalidations.sweep(server, Arc::new(stale), order).await;
     if is_awaited && matches!(swept, Swept::Proxy | Swept::Refused(_)) {
-        let (unix, is_proxy) = (clock::unix().as_secs(), swept == Swept::Proxy);
+        let unix = clock::unix().as_secs();
+        let is_proxy = swept == Swept::Proxy;
         let config = shared.config.load();
         let mut uncleaned = shared.change.uncleaned.lock();
         uncleaned.retain(|name, _| config.servers().any(|(_, server)| server.name == *name));
@@ -303,7 +305,8 @@ async fn survey(shared: &Shared, server: &Server, stale: &StaleKeys) -> Result<(
         return Ok((0, 0));
     }
     let mut list = KeyList::begin(open(server, tls).await?).await?;
-    let (mut foreign, mut all) = (0, 0);
+    let mut foreign = 0;
+    let mut all = 0;
     while let Some(line) = list.next().await? {
         if let Some(key) = listed_key(&line).filter(|key| !invalidation::is_routers_item(key)) {
             all += 1;

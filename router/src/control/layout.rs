@@ -38,7 +38,11 @@ impl Placement {
         let kind = view.hash_name();
         // In a cluster, leave out the hash's settings, because routers of older releases compare only the
         // hash's name.
-        let settings = view.hashed.as_ref().filter(|_| !deployment.has_peers);
+        let settings = if deployment.has_peers {
+            None
+        } else {
+            view.hashed.as_ref()
+        };
         let detail = settings.map(|settings| (settings.checksum(), &settings.tags));
         let detail = detail.filter(|(checksum, tags)| *checksum != 0 || tags.is_some());
         let detail = detail.map(|detail| format!(" with settings {}", fingerprint(&detail)));
@@ -182,10 +186,11 @@ impl Layout {
             let kind = |hash| special_kind(hash).unwrap_or(SHARDED).to_owned();
             let is_twin =
                 |other: &&&PoolView| other.ring().zip(view.ring()).is_some_and(|(a, b)| a.is_same(b));
-            let twin = recorded
-                .iter()
-                .find(is_twin)
-                .filter(|_| !deployment.has_peers || !has_list(view));
+            let twin = if !deployment.has_peers || !has_list(view) {
+                recorded.iter().find(is_twin)
+            } else {
+                None
+            };
             let is_alone = config.is_alone(view);
             let kind = match twin {
                 _ if view.pool.eject.is_some() => None,

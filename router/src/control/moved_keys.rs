@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn keys_that_move_back_are_held_until_they_are_deleted() {
-        let (guard, now) = (Rc::new(()), servers::clock::now());
+        let guard = Rc::new(());
+        let now = servers::clock::now();
         let mut moved = MovedKeys::new(PendingCleanUps::default());
         let place = |moved: &mut MovedKeys<Rc<()>>, servers: &[&str]| {
             let route = json!({"type": "PoolRoute", "pool": "p", "hash": "rendezvous"});

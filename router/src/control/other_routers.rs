@@ -31,7 +31,8 @@ impl<'o> OtherRouters<'o> {
     /// list those routes as abandoned. So the coordinator may have returned from a backup.
     pub(super) fn show_earlier_routes(self, identity: &str, left: &[String]) -> bool {
         self.routes_in_use().any(|routes| {
-            left.iter().any(|left| routes.is(left)) && !routes.abandoned.iter().any(|it| it == identity)
+            left.iter().any(|left| routes.is(left))
+                && !routes.abandoned.iter().any(|abandoned| abandoned == identity)
         })
     }
 
@@ -42,7 +43,7 @@ impl<'o> OtherRouters<'o> {
             .routes_in_use()
             .map(|routes| &routes.abandoned)
             .chain(on_servers);
-        lists.any(|left| left.iter().any(|it| it == identity))
+        lists.any(|left| left.iter().any(|departed| departed == identity))
             && !self.routes_in_use().any(|routes| routes.is(identity))
     }
 
@@ -73,7 +74,8 @@ impl<'o> OtherRouters<'o> {
     /// Sets `shape` for a router that joins without saved state, and whose configuration has `layout`. It then places
     /// keys like the routers that are already serving.
     pub(super) fn fit(self, shape: &mut Shape, layout: &Layout) -> Result<(), ChangeError> {
-        let (own, handles) = (&layout.shape, &layout.handles);
+        let own = &layout.shape;
+        let handles = &layout.handles;
         let serving = serving(self.view).filter_map(|router| Some((router, router.routes.as_ref()?)));
         let serving = Vec::from_iter(serving);
         shape.clone_from(own);
@@ -154,7 +156,8 @@ mod tests {
     fn view(routes: &Routes, (applied_revision, is_alive): (u64, bool)) -> View {
         let record = json!({"name": "r:1", "session": 1, "heard": applied_revision, "confirmed": 0,
             "on_partition": "miss", "routes": routes});
-        let (revision, record) = (1, serde_json::from_value(record).unwrap());
+        let revision = 1;
+        let record = serde_json::from_value(record).unwrap();
         View {
             routers: [("r".to_owned(), Seen { revision, record })].into(),
             alive: is_alive.then_some(SessionId(1)).into_iter().collect(),
@@ -164,7 +167,8 @@ mod tests {
 
     #[test]
     fn only_a_router_that_serves_shows_that_the_routes_have_changed() {
-        let (own, peers) = (routes(SHARDED, &Value::Null), Peers::default());
+        let own = routes(SHARDED, &Value::Null);
+        let peers = Peers::default();
         let identity = Routes::identity(&own.shape, None);
         let switched = routes(REPLICATED, &json!({"abandoned": [identity]}));
         for (theirs, standing, expected) in [

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn only_a_server_that_had_old_replicas_is_refilled_after_its_cleaning() {
-        let (mut refills, pools) = (Refills::new(false), ["p".to_owned()]);
+        let mut refills = Refills::new(false);
+        let pools = ["p".to_owned()];
         assert!(refills.on_early_router() && !refills.on_early_router());
         refills.on_cleaning(["a:1".to_owned()]);
         assert!(!refills.has_old_copies() && refills.gaps("p", "a:1").is_none());

@@ -70,7 +70,11 @@ impl Pools {
     fn ways<'p>(&self, pools: impl Iterator<Item = &'p String>, hashes: Hashes) -> Ways {
         let mut all = Ways::new();
         for (way, keys) in pools.flat_map(|pool| &self.0[pool].1) {
-            let hash = way.hash.clone().filter(|_| hashes == Hashes::Count);
+            let hash = if hashes == Hashes::Count {
+                way.hash.clone()
+            } else {
+                None
+            };
             let known = all.entry(Way { hash, ..way.clone() }).or_default();
             *known = KeyRanges::union([&*known, keys]);
         }
@@ -84,7 +88,10 @@ impl Pools {
     /// The keys of which each write comes to `pool`, at the key's only place there.
     fn current(&self, pool: &str) -> KeyRanges {
         let ring = self.0.get(pool).and_then(|(ring, _)| ring.as_ref());
-        let mut ways = self.ways(self.twins(pool, ring).filter(|_| ring.is_some()), Hashes::AreOne);
+        if ring.is_none() {
+            return KeyRanges::default();
+        }
+        let mut ways = self.ways(self.twins(pool, ring), Hashes::AreOne);
         ways.remove(&Way::default()).unwrap_or_default()
     }
 }
@@ -101,7 +108,7 @@ fn only_in(these: &Ways, others: &Ways, is_meant: impl Fn(&Way) -> bool) -> KeyR
     let only = |(way, keys): (&Way, &KeyRanges)| {
         others
             .get(way)
-            .map_or_else(|| keys.clone(), |it| keys.without(it))
+            .map_or_else(|| keys.clone(), |regained| keys.without(regained))
     };
     KeyRanges::union(&Vec::from_iter(
         these.iter().filter(|(way, _)| is_meant(way)).map(only),
@@ -124,7 +131,8 @@ impl RouteHistory {
     /// Notes that the routes of `config` are in use from now on. Returns the keys that pools regain.
     pub(super) fn advance(&mut self, config: &Config) -> KeysOfPools {
         let before = std::mem::replace(&mut self.in_use, Pools::of(config));
-        let (now, mut regained) = (&self.in_use, KeysOfPools::new());
+        let now = &self.in_use;
+        let mut regained = KeysOfPools::new();
         let written = |pools| {
             let Pools(pools): &Pools = pools;
             Vec::from_iter(pools.iter().map(|(name, (_, ways))| (name, ways)))
@@ -146,8 +154,12 @@ impl RouteHistory {
             };
             let was = before.ways(former.iter().copied(), hashes);
             let is = now.ways(now.twins(pool, ring.as_ref().or(former_ring)), hashes);
-            let lost_earlier =
-                KeyRanges::union(former.into_iter().chain([pool]).filter_map(|it| earlier.get(it)));
+            let lost_earlier = KeyRanges::union(
+                former
+                    .into_iter()
+                    .chain([pool])
+                    .filter_map(|name| earlier.get(name)),
+            );
             let lost = KeyRanges::union([&lost_earlier, &only_in(&was, &is, |_| true)]);
             // A pool that becomes a failover pool is read at once, and its former values get no more deletes.
             let direct = only_in(&is, &was, |way| !way.is_failover).within(&lost_earlier);
@@ -207,7 +219,8 @@ mod tests {
     fn regained(routes: &[&Value]) -> String {
         let pools =
             json!({"A": {"servers": ["a:1", "a:2"]}, "B": {"servers": ["b:1"]}, "twin": {"inherit": "A"}});
-        let (mut history, mut found) = (RouteHistory::default(), Vec::new());
+        let mut history = RouteHistory::default();
+        let mut found = Vec::new();
         for route in routes {
             let config = Config::for_tests(json!({"pools": pools, "route": route})).unwrap();
             let pools = history
@@ -242,7 +255,8 @@ mod tests {
         let warm_up =
             |deletes: &str| json!({"type": "WarmUpRoute", "cold": b, "warm": a, "deletes": deletes});
         let shadow = |to: f64| json!({"type": "ShadowRoute", "target": b, "shadows": [{"target": a, "key_fraction_range": [0, to]}]});
-        let (gutter, twin) = (&over("FailoverRoute", [a, b]), &json!("PoolRoute|twin"));
+        let gutter = &over("FailoverRoute", [a, b]);
+        let twin = &json!("PoolRoute|twin");
         let salted = &json!({"type": "SaltedFailoverRoute", "pool": "A"});
         let replicas = &json!({"type": "OperationSelectorRoute", "default_policy": "AllSyncRoute|Pool|A",
             "operation_policies": {"get": "RandomRoute|Pool|A"}});

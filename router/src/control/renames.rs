@@ -12,7 +12,8 @@ use crate::route::tree::Config;
 /// Maps each server address that only `old` has to the address in `new` that resolves to the same IP addresses
 /// and port.
 pub(super) fn between(old: &Config, new: &Config) -> BTreeMap<String, String> {
-    let (before, after) = (places(old), places(new));
+    let before = places(old);
+    let after = places(new);
     let gone = before
         .iter()
         .filter(|(from, place)| !after.contains_key(*from) && !place.is_empty());
@@ -27,7 +28,8 @@ pub(super) fn between(old: &Config, new: &Config) -> BTreeMap<String, String> {
 /// Like [`between`], without the addresses of `old` that now resolve elsewhere. Their IP address may have gone to a new
 /// server.
 pub(super) fn still_resolving(old: &Config, new: &Config, names: &Table) -> BTreeMap<String, String> {
-    let (mut renames, before) = (between(old, new), places(old));
+    let mut renames = between(old, new);
+    let before = places(old);
     renames.retain(|from, _| {
         let host = from.rsplit_once(':').map_or(&from[..], |(host, _)| host);
         let now = names.addresses(host, before[from][0].port());

@@ -21,10 +21,12 @@ fn only_in(list: &[Server], other: &[Server]) -> Option<String> {
 
 /// Logs what has happened between two versions of a pool's record. A router can miss phases, even all of them.
 pub(super) fn step(pool: &str, before: &PoolRecord, now: &PoolRecord) {
-    let (was_steady, is_steady) = (before.phase == Phase::Steady, now.phase == Phase::Steady);
+    let was_steady = before.phase == Phase::Steady;
+    let is_steady = now.phase == Phase::Steady;
     let has_other_servers = before.new != now.new;
     let is_taken_back = !was_steady && has_other_servers && now.new == before.old;
-    let (joining, leaving) = (only_in(&now.new, &before.new), only_in(&before.new, &now.new));
+    let joining = only_in(&now.new, &before.new);
+    let leaving = only_in(&before.new, &now.new);
     if is_taken_back {
         let effect = "the pool returns to its former servers";
         info!(
@@ -46,7 +48,8 @@ pub(super) fn step(pool: &str, before: &PoolRecord, now: &PoolRecord) {
     }
     if is_steady && (!was_steady || has_other_servers) {
         let former = if was_steady { &before.new } else { &before.old };
-        let (joined, left) = (only_in(&now.new, former), only_in(former, &now.new));
+        let joined = only_in(&now.new, former);
+        let left = only_in(former, &now.new);
         let servers = now.new.len();
         info!(
             event = "resize_ended",

@@ -40,11 +40,10 @@ fn is_cache(stats: &Stats) -> bool {
 async fn are_one(shared: &Shared, own: (&Server, &Stats), other: (&Server, &Stats)) -> bool {
     let run = |stats: &Stats| Run::of(|name| stats.get(name));
     let prove = async {
-        let (tls, timeout) = (&shared.settings.tls, own.0.server_timeout.max(PROBE_MIN));
-        let (mut own, mut other) = (
-            connection(own.0, tls, timeout).await?,
-            connection(other.0, tls, timeout).await?,
-        );
+        let tls = &shared.settings.tls;
+        let timeout = own.0.server_timeout.max(PROBE_MIN);
+        let mut own = connection(own.0, tls, timeout).await?;
+        let mut other = connection(other.0, tls, timeout).await?;
         let key = format!("{PROOF}{:016x}", host::random::u64());
         let store = format!("set {key} 0 10 0\r\n\r\n");
         own.ask_for_lines(store.as_bytes()).await?;
@@ -99,7 +98,7 @@ pub(super) async fn one_machine(shared: &Shared, server: &Server) -> Option<Vec<
     let each = Vec::from_iter(server.at.iter().map(at));
     let asked = each
         .iter()
-        .map(async |it| Some((it, stats_of(shared, it).await?)));
+        .map(async |server| Some((server, stats_of(shared, server).await?)));
     let mut answering = join_all(Vec::from_iter(asked)).await.into_iter().flatten();
     let (first, stats) = answering.next()?;
     if !is_cache(&stats) {

@@ -100,7 +100,7 @@ impl Saved {
         }
     }
 
-    /// Reads the file in `folder`. The result is empty if there is none, or if it cannot be read.
+    /// Reads the file in `directory`. The result is empty if there is none, or if it cannot be read.
     pub(crate) fn load(files: &dyn Files, directory: Option<&Path>) -> Self {
         let Some(path) = directory.map(|directory| directory.join(FILE)) else {
             return Self::default();
@@ -121,7 +121,8 @@ impl Saved {
     }
 
     pub(super) async fn write(&self, disk: &Disk, directory: &Path) -> io::Result<()> {
-        let (path, bytes) = (directory.join(FILE), serde_json::to_vec(self)?);
+        let path = directory.join(FILE);
+        let bytes = serde_json::to_vec(self)?;
         disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
             .await
     }

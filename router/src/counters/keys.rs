@@ -38,7 +38,9 @@ pub(crate) struct Keys {
 impl KeyCounters {
     /// `lines` is the number of requests that the server was sent.
     pub(super) fn read(&self, lines: u64) -> Keys {
-        let (later_hits, hits, misses) = (self.later_hits.get(), self.hits.get(), self.misses.get());
+        let later_hits = self.later_hits.get();
+        let hits = self.hits.get();
+        let misses = self.misses.get();
         Keys {
             requests: lines + self.beyond_first.get(),
             hits,

@@ -112,7 +112,8 @@ fn first_value(reply: &[u8]) -> Option<(&[u8], usize)> {
     let rest = reply.strip_prefix(b"VALUE ")?;
     let line = &rest[..memchr::memchr(b'\r', rest)?];
     let mut words = line.split(|byte| *byte == b' ');
-    let (key, size) = (words.next()?, words.nth(1)?);
+    let key = words.next()?;
+    let size = words.nth(1)?;
     let size: usize = std::str::from_utf8(size).ok()?.parse().ok()?;
     Some((key, size.saturating_add(line.len() + b"VALUE \r\n\r\n".len())))
 }
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn a_key_that_fills_the_link_stands_out_among_many_and_is_forgotten_after_a_minute() {
         let block = |key: &str, size| format!("VALUE {key} 0 {size}\r\n{}\r\n", "v".repeat(size));
-        let (keys, heavy) = (LargeKeys::default(), block("heavy", LARGE_BYTES));
+        let keys = LargeKeys::default();
+        let heavy = block("heavy", LARGE_BYTES);
         for round in 0..1000 {
             let other = block(&format!("other{round}"), LARGE_BYTES);
             let last = if round % 10 == 9 { &heavy } else { "" };

@@ -76,7 +76,8 @@ impl MissLog {
     /// Notes that a value was refused.
     #[cold]
     pub(crate) fn refused(&self, key: &[u8], why: Futile) {
-        let (at, state) = (Tick::from_micros(clock::micros()), State::Futile(why));
+        let at = Tick::from_micros(clock::micros());
+        let state = State::Futile(why);
         self.sample.write(KeyHash::of(key), Note { at, state });
     }
 
@@ -133,7 +134,8 @@ mod tests {
 
     fn get(log: &MissLog, at: Tick) -> Get {
         let hash = KeyHash::of(b"k");
-        let (note, weight) = (log.sample.read(hash), 1.0);
+        let note = log.sample.read(hash);
+        let weight = 1.0;
         Get {
             hash,
             at,
@@ -169,7 +171,8 @@ mod tests {
         log.expect_losses(Tick::START.plus(5));
         log.sample.delete(first.hash, overtaken.at);
         log.hit(&overtaken);
-        let (at, state) = (overtaken.at, State::Deleted);
+        let at = overtaken.at;
+        let state = State::Deleted;
         assert_eq!(log.sample.read(first.hash), Some(Note { at, state }));
     }
 }

@@ -403,7 +403,8 @@ impl Registry {
 
     /// The keys whose large values have crossed the links to the servers in the last minute.
     pub(crate) fn large_keys(&self) -> BTreeMap<Vec<u8>, Carried> {
-        let (mut all, now) = (BTreeMap::<_, Carried>::new(), servers::clock::micros());
+        let mut all = BTreeMap::<_, Carried>::new();
+        let now = servers::clock::micros();
         let connections = self
             .destinations()
             .into_iter()

@@ -128,7 +128,10 @@ impl ServerSums {
         };
         server.is_overdue = false;
         // Of two questions that were on their way together, either may have the older figures.
-        let Some(reply) = reply.filter(|_| question > server.answered_at) else {
+        if question <= server.answered_at {
+            return;
+        }
+        let Some(reply) = reply else {
             return;
         };
         let has_joined = server.counts.is_none();

@@ -103,10 +103,13 @@ mod tests {
 
     #[test]
     fn a_rate_covers_the_last_four_minutes() {
-        let (mut rates, mut count, mut second) = (Rates::default(), 0, 0);
+        let mut rates = Rates::default();
+        let mut count = 0;
+        let mut second = 0;
         let mut after = |seconds: u64, per_second: u64| {
             let each = (0..seconds).map(|_| {
-                (second, count) = (second + 1, count + per_second);
+                second += 1;
+                count += per_second;
                 rates.note(Duration::from_secs(second), [count].into_iter())[0].per_second
             });
             format!("{:.1}", each.fold(0.0, |_, last| last))

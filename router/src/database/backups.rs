@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_backup_is_checked_until_after_its_misses_have_ended() {
-        let (mut backups, name) = (Backups::default(), Bytes::from_static(b"marker"));
+        let mut backups = Backups::default();
+        let name = Bytes::from_static(b"marker");
         backups.put(&name, entry(1, 5000), None, 0);
         let checks = (0..20).filter(|second| backups.next_due(second * 1000).is_some());
         assert_eq!(checks.collect::<Vec<_>>(), [2, 4, 6, 8]);
@@ -135,7 +136,8 @@ mod tests {
 
     #[test]
     fn an_answered_miss_removes_only_the_backup_that_it_has_seen() {
-        let (mut backups, name) = (Backups::default(), Bytes::from_static(b"marker"));
+        let mut backups = Backups::default();
+        let name = Bytes::from_static(b"marker");
         backups.put(&name, entry(2, 5000), None, 0);
         for (before, left) in [(1, Some(2)), (2, None)] {
             backups.put(&name, entry(3, 0), Some(before), 1);

@@ -21,7 +21,11 @@ const FILE: &str = "database-read.json";
 impl Database {
     /// Takes over the delay of the last process, before the router answers its first get.
     pub(super) fn inherit_delay(&self) {
-        let directory = self.state.as_ref().filter(|_| self.url.is_some());
+        let directory = if self.url.is_some() {
+            self.state.as_ref()
+        } else {
+            None
+        };
         let text = directory.and_then(|directory| std::fs::read(directory.join(FILE)).ok());
         if let Some(read_unix) = text.and_then(|text| serde_json::from_slice(&text).ok()) {
             let age = clock::unix().saturating_sub(Duration::from_secs(read_unix));
@@ -36,7 +40,8 @@ impl Database {
         };
         loop {
             let read_unix = clock::unix().saturating_sub(self.log.unread_for()).as_secs();
-            let (file, text) = (path.join(FILE), read_unix.to_string());
+            let file = path.join(FILE);
+            let text = read_unix.to_string();
             let saved = disk.run(move |files| files.replace(&file, text.as_bytes(), Survives::ProcessCrash));
             // An older file only makes the next process more careful.
             if let Err(error) = saved.await {

@@ -142,7 +142,8 @@ impl<'d> Sender<'d> {
         orders: &mut mpsc::Receiver<Delete>,
     ) -> io::Result<()> {
         let (mut read, mut write) = tokio::io::split(stream);
-        let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
+        let mut input = BytesMut::new();
+        let mut out = BytesMut::new();
         loop {
             let now = clock::now();
             let has_room =
@@ -154,7 +155,11 @@ impl<'d> Sender<'d> {
                 self.sent.push_back(key);
             }
             self.database.counts.waiting.set(self.outbox.len());
-            let wakeup = self.outbox.next_wakeup().filter(|_| has_room(&self.sent, &out));
+            let wakeup = if has_room(&self.sent, &out) {
+                self.outbox.next_wakeup()
+            } else {
+                None
+            };
             tokio::select! {
                 biased;
                 length = read.read_buf(&mut input) => match length? {

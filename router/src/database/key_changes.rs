@@ -76,7 +76,8 @@ impl KeyChanges {
     /// Splits a literal part of a key pattern at each position where a route may insert text.
     fn pieces(&self, part: &[u8]) -> Parts {
         let mut pieces = Parts::new();
-        let (mut piece, mut is_after_digit) = (Vec::new(), false);
+        let mut piece = Vec::new();
+        let mut is_after_digit = false;
         for byte in part {
             if self.splits_keys && *byte == b'|' || self.splits_shards && *byte == b':' && is_after_digit {
                 pieces.push(std::mem::take(&mut piece));

@@ -229,7 +229,8 @@ impl Database {
             return;
         };
         let directory = self.directory.get_or_init(|| {
-            let (path, disk) = (self.state.clone()?, ledger.state_disk()?.clone());
+            let path = self.state.clone()?;
+            let disk = ledger.state_disk()?.clone();
             Some(Folder { path, disk })
         });
         let (mut left, mut noted) = match directory {

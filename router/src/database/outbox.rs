@@ -199,7 +199,10 @@ impl Outbox {
         };
         self.unmarked -= usize::from(entry.deletes.is_empty());
         match outcome {
-            Outcome::Done => (entry.failures, entry.unmarked_until) = (0, None),
+            Outcome::Done => {
+                entry.failures = 0;
+                entry.unmarked_until = None;
+            }
             Outcome::Pending { until } if covers > 0 => entry.unmarked_until = Some(until),
             Outcome::Pending { .. } | Outcome::Failed => {}
         }
@@ -264,7 +267,8 @@ mod tests {
 
     #[test]
     fn each_key_is_deleted_once() {
-        let (mut outbox, now) = (Outbox::default(), clock::now());
+        let mut outbox = Outbox::default();
+        let now = clock::now();
         let batch = batch(&mut outbox, &["a", "b", "a"]);
         assert_eq!(stage(&batch), Stage::Begun);
         assert_eq!(send(&mut outbox, Outcome::Done, now), 2);
@@ -273,7 +277,8 @@ mod tests {
 
     #[test]
     fn a_request_serves_only_the_changes_that_came_before_it() {
-        let (mut outbox, now) = (Outbox::default(), clock::now());
+        let mut outbox = Outbox::default();
+        let now = clock::now();
         let first = batch(&mut outbox, &["a"]);
         let key = outbox.next(now).expect("a key");
         let second = batch(&mut outbox, &["a"]);
@@ -286,8 +291,10 @@ mod tests {
     #[test]
     fn a_pending_delete_ends_its_batch_and_is_retried_while_late_stores_may_come() {
         for last in [Outcome::Done, Outcome::Failed] {
-            let (mut outbox, now) = (Outbox::default(), clock::now());
-            let (batch, until) = (batch(&mut outbox, &["a"]), now + PAUSE * 2);
+            let mut outbox = Outbox::default();
+            let now = clock::now();
+            let batch = batch(&mut outbox, &["a"]);
+            let until = now + PAUSE * 2;
             assert_eq!(send(&mut outbox, Outcome::Pending { until }, now), 1);
             assert_eq!((stage(&batch), outbox.len()), (Stage::Finished, 0));
             let later = Outcome::Pending { until: until + PAUSE };
@@ -299,7 +306,8 @@ mod tests {
 
     #[test]
     fn a_key_that_keeps_failing_holds_up_its_batch_and_does_not_grow() {
-        let (mut outbox, mut now) = (Outbox::default(), clock::now());
+        let mut outbox = Outbox::default();
+        let mut now = clock::now();
         let awaited = batch(&mut outbox, &["a"]);
         for _ in 0..100 {
             drop(batch(&mut outbox, &["a", "a"]));

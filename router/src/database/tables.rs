@@ -76,7 +76,8 @@ impl Note {
     }
 
     pub(super) async fn save(&self, directory: &Path, disk: &Disk) {
-        let (note, file) = (self.clone(), directory.join(FILE));
+        let note = self.clone();
+        let file = directory.join(FILE);
         let written = disk.run(move |files| {
             let tables = note.0.lock();
             let all = tables.expects_all.then(|| ALL.to_owned());
@@ -162,7 +163,8 @@ impl Forgetting {
                 break recorded;
             }
         };
-        let (servers, are_saved) = (ledger.servers(), ledger.are_durable() && recorded.is_ok());
+        let servers = ledger.servers();
+        let are_saved = ledger.are_durable() && recorded.is_ok();
         let cleaned = async {
             for server in &servers {
                 ledger.clean(server).await;
@@ -187,7 +189,8 @@ mod tests {
             tempfile::tempdir().expect("a folder"),
             Disk::start().expect("a thread"),
         );
-        let (directory, note) = (directory.path(), Note::default());
+        let directory = directory.path();
+        let note = Note::default();
         let saved = async || {
             note.save(directory, &disk).await;
             Note::read(directory, &disk).await

@@ -40,11 +40,9 @@ struct Replica<'z> {
 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
 fn read_shares(servers: &[Replica<'_>], replicas: usize, own_zone: Option<&str>) -> Vec<f64> {
     let is_local = |server: &Replica<'_>| own_zone.is_some() && server.zone == own_zone;
-    let count = |is: &dyn Fn(&Replica<'_>) -> bool| servers.iter().filter(|it| is(it)).count() as f64;
-    let (local, remote) = (
-        count(&|it| it.is_up && is_local(it)),
-        count(&|it| it.is_up && !is_local(it)),
-    );
+    let count = |is: &dyn Fn(&Replica<'_>) -> bool| servers.iter().filter(|server| is(server)).count() as f64;
+    let local = count(&|server| server.is_up && is_local(server));
+    let remote = count(&|server| server.is_up && !is_local(server));
     // A zone has at most one replica of a key, and has one of each key if there are no more zones than replicas.
     let zones = BTreeSet::from_iter(servers.iter().map(|server| server.zone));
     let local_share = match zones.len() <= replicas {

@@ -21,11 +21,9 @@ pub(super) fn process(page: &mut Exposition, shared: &Shared) {
 pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
     let status = shared.status.lock().clone();
     let config = shared.config.load();
-    let (progress, moving, tls) = (
-        shared.change.progress.borrow().clone(),
-        &shared.change.moving,
-        shared.settings.tls.last_reload(),
-    );
+    let progress = shared.change.progress.borrow().clone();
+    let moving = &shared.change.moving;
+    let tls = shared.settings.tls.last_reload();
     let (lookups, failures) = shared.names.counts();
     let standings = shared.names.standings();
     metrics! { page;
@@ -74,7 +72,8 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
     page.metric("router_server_ejected", "gauge", help);
     let out = shared.ejected.load();
     for view in config.pools.iter().filter(|view| view.pool.eject.is_some()) {
-        let (pool, out) = (&view.pool.name, out.get(&view.pool.name));
+        let pool = &view.pool.name;
+        let out = out.get(&view.pool.name);
         for server in &view.pool.servers {
             let is_out = out.is_some_and(|out| out.contains(&server.name));
             let labels = [("pool", pool.as_str()), ("server", &server.name)];

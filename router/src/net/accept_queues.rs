@@ -39,7 +39,7 @@ impl AcceptQueues {
         while let Some(listener) = self.0.last() {
             match listener.accept() {
                 Ok((socket, peer)) => {
-                    return waiting(socket, listener, peer.as_socket().map(|it| it.ip())).map(Some);
+                    return waiting(socket, listener, peer.as_socket().map(|address| address.ip())).map(Some);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.pop(),
                 Err(error) => return Err(error),

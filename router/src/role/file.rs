@@ -59,7 +59,8 @@ impl Saved {
     }
 
     pub(super) async fn write(&self, disk: &Disk, directory: &Path) -> io::Result<()> {
-        let (path, bytes) = (directory.join(FILE), serde_json::to_vec(self)?);
+        let path = directory.join(FILE);
+        let bytes = serde_json::to_vec(self)?;
         disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
             .await
     }

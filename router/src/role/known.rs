@@ -82,7 +82,7 @@ impl Known {
             move |presence: &Presence| matches!(presence, Presence::Lost(since) if *since >= earliest);
         self.0
             .iter()
-            .filter(move |(_, it)| is_it(it))
+            .filter(move |(_, entry)| is_it(entry))
             .map(|(address, _)| address)
     }
 }

@@ -31,8 +31,8 @@ pub(super) fn why_not(obstacle: &Obstacle) -> String {
 impl Role {
     pub(super) async fn save(&self, written: &mut Written) -> io::Result<()> {
         let saved = self.state.lock().saved.clone();
-        if let Some(directory) =
-            (self.setup.directory.as_deref()).filter(|_| written.as_ref() != Some(&saved))
+        if let Some(directory) = self.setup.directory.as_deref()
+            && written.as_ref() != Some(&saved)
         {
             saved.write(&self.setup.disk, directory).await?;
             let had_store = written
@@ -55,10 +55,8 @@ impl Role {
             std::mem::replace(&mut saved.claim, claim.clone())
         };
         self.send_to(via.as_deref(), claim.as_ref());
-        let (coordinator, term) = (
-            claim.as_ref().map(|it| &it.name),
-            claim.as_ref().map(|it| it.term.number),
-        );
+        let coordinator = claim.as_ref().map(|claim| &claim.name);
+        let term = claim.as_ref().map(|claim| claim.term.number);
         let Seat::Here(own, _) = seat else {
             if before.is_some_and(|before| before.router == self.setup.router) {
                 warn!(
@@ -79,12 +77,14 @@ impl Role {
         self.state.lock().leads_since_unix_ms = None;
         let table = close(&own).await;
         let held = &mut self.state.lock().held;
-        (held.snapshot, held.read_in) = (table.read(&self.setup.prefix), before.map(|it| it.term));
+        held.snapshot = table.read(&self.setup.prefix);
+        held.read_in = before.map(|claim| claim.term);
         Some(table)
     }
 
     async fn own_holdings(&self) -> Holdings {
-        let (seat, mut held) = (self.seat(), self.state.lock().held.clone());
+        let seat = self.seat();
+        let mut held = self.state.lock().held.clone();
         if let Seat::Here(own, _) = seat {
             held.snapshot = own.read(&self.setup.prefix).await.unwrap_or_default();
             held.read_in = self
@@ -105,7 +105,8 @@ impl Role {
             return Ok(Holdings { table: None, ..held });
         };
         let mut written = self.turn.lock().await;
-        let (seat, claim) = (self.seat(), self.own().report.claim);
+        let seat = self.seat();
+        let claim = self.own().report.claim;
         let is_next = |claim: &Claim| claim.is_of_cluster(&successor) && *claim < successor;
         let (Seat::Here(own, _), true) = (seat, claim.as_ref().is_some_and(is_next)) else {
             return Err(format!(
@@ -127,8 +128,12 @@ impl Role {
     /// The newest records of this router and of those that have answered.
     async fn newest(&self, claim: Option<&Claim>, heard: &Heard) -> Newest {
         let me = self.own().report;
-        let asked = role::witnesses(&me, claim, heard).map(|it| self.setup.network.holdings(&it.via, None));
-        let asked = Vec::from_iter(asked.filter(|_| !host::without("TakeoversCollectRecords")));
+        let asked =
+            role::witnesses(&me, claim, heard).map(|witness| self.setup.network.holdings(&witness.via, None));
+        let mut asked = Vec::from_iter(asked);
+        if host::without("TakeoversCollectRecords") {
+            asked.clear();
+        }
         let mut all = Vec::from_iter(join_all(asked).await.into_iter().flatten());
         all.push(self.own_holdings().await);
         Newest::of(&all, claim.map(|claim| &claim.term.origin), &self.setup.prefix)
@@ -170,7 +175,9 @@ impl Role {
 
     /// Keeps the role and all records, although a clone has made the claim `presumed`. The clone then follows.
     pub(super) async fn outbid(&self, presumed: &Claim, written: &mut Written) {
-        let (Seat::Here(own, _), me) = (self.seat(), self.own().report) else {
+        let seat = self.seat();
+        let me = self.own().report;
+        let Seat::Here(own, _) = seat else {
             return;
         };
         warn!(
@@ -196,7 +203,8 @@ impl Role {
                 former.promoted(&me)
             }
             None => {
-                let (unix_ms, id) = (unix_ms(), format!("{:016x}", host::random::u64()));
+                let unix_ms = unix_ms();
+                let id = format!("{:016x}", host::random::u64());
                 role::founding(&me, Origin { unix_ms, id })
             }
         };
@@ -234,8 +242,11 @@ impl Role {
         let is_news = {
             let mut state = self.state.lock();
             let is_news = state.saved.held.as_ref() != Some(&claim);
-            (state.saved.claim, state.saved.held) = (Some(claim.clone()), Some(claim.clone()));
-            (state.saved.via, state.held.table, state.has_news) = (None, None, is_news);
+            state.saved.claim = Some(claim.clone());
+            state.saved.held = Some(claim.clone());
+            state.saved.via = None;
+            state.held.table = None;
+            state.has_news = is_news;
             state.leads_since_unix_ms.get_or_insert_with(unix_ms);
             is_news
         };

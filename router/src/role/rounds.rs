@@ -91,19 +91,18 @@ impl Role {
 
     /// While the router awaits a witness: finds out whether it reaches a server, and which routers are named there.
     async fn ask_servers(&self) {
-        let ledger = self
-            .setup
-            .ledger
-            .upgrade()
-            .filter(|_| self.own().awaits_witness());
-        let Some(ledger) = ledger else {
-            self.state.lock().reaches_server_since = None;
-            return;
+        let ledger = match self.setup.ledger.upgrade() {
+            Some(ledger) if self.own().awaits_witness() => ledger,
+            _ => {
+                self.state.lock().reaches_server_since = None;
+                return;
+            }
         };
         let servers = self.state.lock().possible_servers.clone();
         let read = |server| timeout(ASK_MAX, read_bulletin(&ledger, &self.setup.prefix, server));
         let items = join_all(servers.iter().map(|server| read(server))).await;
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         let since = state.reaches_server_since.take().unwrap_or(now);
         for (server, item) in servers.iter().zip(items) {
             let Ok(Ok(item)) = item else { continue };
@@ -116,7 +115,8 @@ impl Role {
 
     /// The addresses to ask, each with whether it gets a hint.
     fn addressees(&self, scope: Scope, me: &Report, heard: &Heard) -> Vec<(String, bool)> {
-        let (state, now) = (self.state.lock(), clock::now());
+        let state = self.state.lock();
+        let now = clock::now();
         let posts = state.posts.values().filter(|(_, at)| now < *at + NEWS_LAST);
         let posts = Vec::from_iter(posts.map(|(post, _)| post));
         let is_slow_round = !matches!(scope, Scope::Needed(number) if number % SLOW_EVERY != 0);
@@ -133,16 +133,16 @@ impl Role {
             !matches!(scope, Scope::Needed(_)) || state.has_news || state.reaches_server_since.is_some();
         if asks_all || !me.is_in_touch() {
             let kin = role::witnesses(me, me.claim.as_ref(), heard).map(|answer| &answer.report);
-            let named = heard.answers.iter().filter(|it| it.is_named).map(|it| &it.report);
+            let named = heard
+                .answers
+                .iter()
+                .filter(|answer| answer.is_named)
+                .map(|answer| &answer.report);
             for report in kin.chain(named).chain([me]) {
                 asked.extend(report.claim.as_ref().and_then(|claim| claim.address.clone()));
-                others.extend(
-                    report
-                        .routers
-                        .iter()
-                        .filter(|_| asks_all || report == me)
-                        .cloned(),
-                );
+                if asks_all || report == me {
+                    others.extend(report.routers.iter().cloned());
+                }
             }
             asked.extend(state.named.iter().chain(&state.saved.via).cloned());
         } else if me.is_coordinator() {
@@ -177,8 +177,10 @@ impl Role {
 
     /// Polls the known routers, and any that their replies or the servers' item name. Follows a higher term at once.
     async fn ask(&self, scope: Scope) -> Round {
-        let (mut round, mut waiting) = (Round::default(), FuturesUnordered::new());
-        let (began, mut ends) = (clock::now(), None::<Instant>);
+        let mut round = Round::default();
+        let mut waiting = FuturesUnordered::new();
+        let began = clock::now();
+        let mut ends = None::<Instant>;
         // A promotion runs beside the usual rounds, and leaves the news to them.
         let takes_news = scope != Scope::Promotion;
         loop {
@@ -189,10 +191,10 @@ impl Role {
             });
             for (address, is_hinted) in self.addressees(scope, &own.report, &round.heard) {
                 if round.asked.len() < ASKED_MAX && round.asked.insert(address.clone()) {
-                    let hint = hint
-                        .as_ref()
-                        .filter(|_| is_hinted)
-                        .and_then(|hint| self.seal.close(hint));
+                    let hint = match &hint {
+                        Some(hint) if is_hinted => self.seal.close(hint),
+                        _ => None,
+                    };
                     waiting.push(async move { (self.setup.network.ask(&address, hint).await, address) });
                 }
             }
@@ -200,7 +202,8 @@ impl Role {
             let is_alone =
                 own.held.is_some() && own.held == own.report.claim && own.report.routers.is_empty();
             let awaits_servers = {
-                let (mut state, now) = (self.state.lock(), clock::now());
+                let mut state = self.state.lock();
+                let now = clock::now();
                 state.has_news &= !takes_news;
                 let posts = state.posts.values().filter(|(_, at)| now < *at + NEWS_LAST);
                 round.heard.posted = posts.map(|(post, _)| post.claim.clone()).collect();
@@ -221,7 +224,8 @@ impl Role {
                 () = sleep_until(due.unwrap_or(began).into()), if due.is_some() => {}
             }
             let has_kin = round.heard.answers.iter().any(|answer| {
-                let (mine, theirs) = (own.report.claim.as_ref(), answer.report.claim.as_ref());
+                let mine = own.report.claim.as_ref();
+                let theirs = answer.report.claim.as_ref();
                 theirs.is_some_and(|theirs| mine.is_none_or(|mine| mine.is_of_cluster(theirs)))
             });
             if has_kin && scope == Scope::Start {
@@ -285,7 +289,8 @@ impl Role {
 
     fn end_order(&self) {
         let mut state = self.state.lock();
-        (state.order, state.saved.option) = (None, self.setup.option());
+        state.order = None;
+        state.saved.option = self.setup.option();
     }
 
     fn conclude(&self, Round { heard, failed, .. }: &Round) {
@@ -295,14 +300,16 @@ impl Role {
             Some(Order::Follow) => heard
                 .answers
                 .iter()
-                .any(|it| it.is_named && it.report.claim.is_some()),
+                .any(|answer| answer.is_named && answer.report.claim.is_some()),
             None => true,
         };
         if is_done {
             self.end_order();
         }
         let rival = role::rival(&own.report, heard).map(|claim| claim.name.clone());
-        if let Some(rival) = rival.as_ref().filter(|_| self.rival().is_none()) {
+        if let Some(rival) = rival.as_ref()
+            && self.rival().is_none()
+        {
             warn!(
                 rival,
                 "two coordinators use the same servers, so clients may read stale values: see `hearth status`"
@@ -344,10 +351,12 @@ impl Role {
     pub(crate) async fn relieve(&self) -> Result<(), PromoteError> {
         let mut written = self.turn.lock().await;
         let Own { report, via, .. } = self.own();
-        let via = via.filter(|_| {
-            report.standing == Standing::Follower && report.presence.is_some_and(|it| it.may_lead)
-        });
-        let via = via.ok_or_else(|| PromoteError("this member cannot take the role now".to_owned()))?;
+        let may_take_role = report.standing == Standing::Follower
+            && report.presence.is_some_and(|presence| presence.may_lead);
+        let via = match via {
+            Some(via) if may_take_role => via,
+            _ => return Err(PromoteError("this member cannot take the role now".to_owned())),
+        };
         self.expect_writable(&mut written).await?;
         self.take_from(&via, &mut written).await.map_err(PromoteError)
     }
@@ -380,8 +389,16 @@ impl Role {
         if let Some(obstacle) = obstacle {
             return Err(PromoteError(why_not(&obstacle)));
         }
-        let following = me.claim.iter().flat_map(|claim| heard.in_touch_with(claim));
-        let following = following.filter(|_| how == Promotion::TakeOver);
+        let mut still_following = BTreeSet::new();
+        if how == Promotion::TakeOver
+            && let Some(claim) = &me.claim
+        {
+            still_following.extend(
+                heard
+                    .in_touch_with(claim)
+                    .map(|answer| answer.report.name.clone()),
+            );
+        }
         let mut result = build!(api::Promotion {
             how: match how {
                 Promotion::Unchanged => How::Unchanged,
@@ -392,9 +409,7 @@ impl Role {
             name: me.name.clone(),
             former: me.claim.as_ref().map(described),
             unreachable: failed.into_iter().map(|(address, _)| address).collect(),
-            still_following: BTreeSet::from_iter(following.map(|it| it.report.name.clone()))
-                .into_iter()
-                .collect(),
+            still_following: still_following.into_iter().collect(),
         });
         if how != Promotion::Unchanged && force != Force::DryRun {
             self.expect_writable(&mut written).await?;

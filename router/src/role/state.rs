@@ -162,7 +162,8 @@ impl Role {
     /// Reads the state directory. A follower can use its coordinator at once. A router that may have the role must first
     /// [ask the others](Self::run).
     pub(crate) fn open(setup: Setup) -> Arc<Self> {
-        let (option, directory) = (setup.option(), setup.directory.as_deref());
+        let option = setup.option();
+        let directory = setup.directory.as_deref();
         let written = directory.and_then(|directory| Saved::load(setup.disk.files(), directory));
         let earlier = written.clone().filter(|saved| saved.cluster == setup.cluster);
         let order = Order::of(
@@ -171,7 +172,7 @@ impl Role {
             &setup.named,
         );
         // A member's `--join` only says where to look.
-        let order = order.filter(|_| setup.member.is_none());
+        let order = if setup.member.is_none() { order } else { None };
         let mut saved = earlier.unwrap_or_else(|| Saved::new(&setup.cluster, &option));
         if saved.option == "own" && option != "own" && saved.routers.all().is_empty() {
             // A cluster of one router dissolves.
@@ -185,7 +186,8 @@ impl Role {
         let mut held = Holdings::default();
         if let Some(table) = has_store.then(|| table_file.read()).flatten() {
             held.read_in = saved.held.as_ref().map(|claim| claim.term.clone());
-            (held.snapshot, held.table) = (table.read(&setup.prefix), Some(table));
+            held.snapshot = table.read(&setup.prefix);
+            held.table = Some(table);
         }
         let role = Self {
             seal: Seal(setup.token.clone()),
@@ -239,7 +241,8 @@ impl Role {
         let store = via.map(|via| self.setup.network.store(via, claim.map(digest)));
         {
             let mut state = self.state.lock();
-            (state.contact, state.answered_at) = (Contact::Untried, Some(clock::now()));
+            state.contact = Contact::Untried;
+            state.answered_at = Some(clock::now());
         }
         self.seat.send_replace(store.map_or(Seat::Vacant, Seat::There));
     }
@@ -251,7 +254,8 @@ impl Role {
             (Seat::There(_), Contact::Works) => Standing::Follower,
             _ => Standing::Stranded,
         };
-        let (setup, claim) = (&self.setup, state.saved.claim.clone());
+        let setup = &self.setup;
+        let claim = state.saved.claim.clone();
         Report {
             cluster: setup.cluster.clone(),
             router: setup.router.clone(),
@@ -268,10 +272,15 @@ impl Role {
     }
 
     pub(super) fn own(&self) -> Own {
-        let (state, now) = (self.state.lock(), clock::now());
+        let state = self.state.lock();
+        let now = clock::now();
         // The entry of a router that has ended looks alive for a few seconds, so it only delays the end of the silence.
         let has_coordinator = state.router_in_touch_at.is_some_and(|at| now < at + NEWS_LAST);
-        let silent_since = state.reaches_server_since.filter(|_| !has_coordinator);
+        let silent_since = if has_coordinator {
+            None
+        } else {
+            state.reaches_server_since
+        };
         Own {
             silence: silent_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since)),
             leads_since_unix_ms: state.leads_since_unix_ms,
@@ -324,7 +333,8 @@ impl Role {
         if let Some(hint) = hint.and_then(|hint| self.seal.open::<Hint>(hint))
             && (hint.term != term || !report.is_in_touch())
         {
-            let (hints, now) = (&mut self.state.lock().hints, clock::now());
+            let hints = &mut self.state.lock().hints;
+            let now = clock::now();
             hints.retain(|_, (_, at)| now < *at + NEWS_LAST);
             let before =
                 (hints.len() < ADDRESSES_MAX).then(|| hints.insert(hint.address, (hint.term.clone(), now)));
@@ -388,7 +398,8 @@ impl Role {
 
     pub(crate) fn note_followed(&self, followed: BTreeMap<String, PoolRecord>, line: Option<Term>) {
         let held = &mut self.state.lock().held;
-        (held.followed, held.line) = (followed, line);
+        held.followed = followed;
+        held.line = line;
     }
 
     pub(crate) fn note_possible_servers(&self, mut servers: Vec<Arc<Server>>) {
@@ -400,7 +411,7 @@ impl Role {
     pub(crate) fn note_routers(&self, view: &View, predecessors: &Predecessors) {
         let mut listed = BTreeMap::new();
         let others = view.routers.iter().filter(|(id, _)| !predecessors.include(id));
-        for router in others.map(|(_, it)| &it.record) {
+        for router in others.map(|(_, router)| &router.record) {
             let address = router.addresses.admin.map(|address| address.to_string());
             if let Some(address) = address.filter(|address| Some(address) != self.setup.address.as_ref()) {
                 *listed.entry(address).or_default() |= view.is_alive(router);
@@ -426,7 +437,8 @@ impl Bulletin for Role {
 
     fn exchange(&self, server: &str, found: Option<&str>) -> Option<String> {
         let found = found.and_then(|found| self.seal.open::<Post>(found));
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         let me = self.report_of(&state);
         let is_ours = |post: &Post| {
             me.claim
@@ -450,8 +462,8 @@ impl Bulletin for Role {
         // A starting router may still give way, and a follower writes only when it has failed to reach the coordinator.
         let may_write = me.is_coordinator() || !state.is_starting && state.contact != Contact::Untried;
         drop(state);
-        self.seal
-            .close(&role::post(&me, found.as_ref()).filter(|_| may_write)?)
+        let post = role::post(&me, found.as_ref())?;
+        if may_write { self.seal.close(&post) } else { None }
     }
 
     fn note_router_in_touch(&self) {

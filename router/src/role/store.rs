@@ -31,13 +31,15 @@ struct Moving {
 impl Role {
     /// The store for this router's own requests.
     pub(crate) fn store(self: &Arc<Self>) -> Arc<dyn Store> {
-        let (role, caller) = (Arc::clone(self), Caller::Own);
+        let role = Arc::clone(self);
+        let caller = Caller::Own;
         Arc::new(Moving { role, caller })
     }
 
     /// The store for another router. It refuses all requests unless this router is the coordinator of that term.
     pub(crate) fn served(self: &Arc<Self>, term: Option<String>) -> Arc<dyn Store> {
-        let (role, caller) = (Arc::clone(self), Caller::Follower(term));
+        let role = Arc::clone(self);
+        let caller = Caller::Follower(term);
         Arc::new(Moving { role, caller })
     }
 
@@ -45,7 +47,8 @@ impl Role {
     /// otherwise wait for it as for a lost router.
     pub(crate) async fn await_last_read(&self) {
         let has_followers = self.state.lock().saved.routers.has_running();
-        if let (Seat::Here(own, _), true) = (self.seat(), has_followers)
+        if let Seat::Here(own, _) = self.seat()
+            && has_followers
             && let Ok(last) = own.read(&self.setup.prefix).await
         {
             let mut read = self.read_by_follower.subscribe();
@@ -68,7 +71,11 @@ impl Role {
     fn unproven_coordinator(&self) -> Option<String> {
         let state = self.state.lock();
         let is_recent = state.answered_at.is_some_and(|at| clock::since(at) < SESSION_TTL);
-        (state.saved.via.clone()).filter(|_| state.contact != Contact::Works || !is_recent)
+        if state.contact != Contact::Works || !is_recent {
+            state.saved.via.clone()
+        } else {
+            None
+        }
     }
 
     /// Returns `None` if the role has moved, and the request may or may not have been carried out.
@@ -87,7 +94,8 @@ impl Role {
                 return Some(Err(StoreError::Unreachable(self.state.lock().vacancy.clone())));
             }
         };
-        let unproven = self.unproven_coordinator().filter(|_| is_remote);
+        let unproven = self.unproven_coordinator();
+        let unproven = if is_remote { unproven } else { None };
         let asked = async {
             if let Some(address) = unproven {
                 (self.expect_member_at(&address).await).map_err(StoreError::Unreachable)?;
@@ -184,7 +192,8 @@ impl Store for Moving {
         if prefix == self.role.setup.prefix && matches!(*self.role.seat.borrow(), Seat::There(_)) {
             let mut state = self.role.state.lock();
             state.held.read_in = state.saved.claim.as_ref().map(|claim| claim.term.clone());
-            (state.held.snapshot, state.held.table) = (found.clone(), None);
+            state.held.snapshot = found.clone();
+            state.held.table = None;
         }
         Ok(found)
     }

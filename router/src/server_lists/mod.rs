@@ -102,7 +102,8 @@ impl ServerLists {
     /// Like [`Self::published`], for the `addresses` of routers. The version is the time at which this router last
     /// listed other addresses. It also exceeds that of the servers, which a client may still have.
     pub(crate) fn advertised(&self, addresses: Vec<String>, by: &VersionBy<'_>) -> (u64, String) {
-        let (servers, mut told) = (version::written(addresses.into_iter()), self.advertised.lock());
+        let servers = version::written(addresses.into_iter());
+        let mut told = self.advertised.lock();
         if told.servers != servers {
             let before = told.version.max(self.published.lock().version);
             let version = version::next(before, clock::unix().as_secs());

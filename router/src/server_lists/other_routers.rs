@@ -334,7 +334,8 @@ mod tests {
 
     #[test]
     fn lists_that_differ_for_longer_than_a_rollout_are_told() {
-        let (own, rollout) = (line("own", 1, 10), Duration::from_secs(300));
+        let own = line("own", 1, 10);
+        let rollout = Duration::from_secs(300);
         let mut differences = Differences::default();
         let began = clock::now();
         let mut record = |other: &[Line], seconds: u64| {

@@ -47,7 +47,8 @@ impl Strangers {
                 (Some(_), Some(1..)) => false,
                 (Some(_) | None, _) => line.unix > self.started_unix,
             };
-            let (unix, renewed) = (line.unix, now);
+            let unix = line.unix;
+            let renewed = now;
             let sighting = match before.remove(router) {
                 Some(known) if known.unix == unix => known,
                 known => Sighting {
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn only_a_running_router_without_the_same_coordinator_is_a_stranger() {
-        let (alone, cluster) = (None, Some(&[7][..]));
+        let alone = None;
+        let cluster = Some(&[7][..]);
         // The other router's process, the times of its line at two looks, and whether it counts after each.
         for (members, process, times, expected) in [
             (alone, Some(0), [110, 110], [true, true]),
@@ -109,7 +111,8 @@ mod tests {
             (cluster, Some(8), [110, 110], [false, false]),
             (cluster, Some(8), [110, 125], [false, true]),
         ] {
-            let (mut strangers, now) = (Strangers::new(100), clock::now());
+            let mut strangers = Strangers::new(100);
+            let now = clock::now();
             let found = times.map(|unix| {
                 let mut line = Line::read(&format!("other {unix} 1 ab")).unwrap();
                 line.process = process;

@@ -62,11 +62,13 @@ impl Background {
     }
 
     async fn serve(self, hears: mpsc::Sender<()>) {
-        let (workers, ended) = (self.stop.workers.clone(), self.stop.ended.subscribe());
+        let workers = self.stop.workers.clone();
+        let ended = self.stop.ended.subscribe();
         let (control, driver) =
             Control::new(Arc::clone(&self.shared), self.driver, workers, self.file, ended);
         if let Some(worker) = self.stop.workers.first() {
-            let (worker, draining) = (worker.clone(), Arc::clone(&self.stop.draining));
+            let worker = worker.clone();
+            let draining = Arc::clone(&self.stop.draining);
             let connect = move || match draining.load(Ordering::Relaxed) {
                 true => Err(io::ErrorKind::NotConnected.into()),
                 false => worker.connect(),
@@ -86,7 +88,8 @@ impl Background {
         }
         let mut announcer = None;
         if !self.admin.is_empty() {
-            let (stop, waiting) = (self.stop.clone(), self.stop.clone());
+            let stop = self.stop.clone();
+            let waiting = self.stop.clone();
             let admin = Admin {
                 shared: Arc::clone(&self.shared),
                 control: control.clone(),

@@ -48,7 +48,8 @@ pub(crate) fn start(
 ) -> Result<LedgerThread, StartError> {
     let (ended, has_ended) = watch::channel(false);
     let (tell, told) = mpsc::channel();
-    let (ledger, vital) = (Arc::clone(ledger), vital.clone());
+    let ledger = Arc::clone(ledger);
+    let vital = vital.clone();
     let work = move || {
         // Create the Tokio runtime on the new thread. The caller may itself run inside a runtime, where
         // dropping another runtime would panic.

@@ -43,7 +43,8 @@ fn tls_addresses(options: &Options, clients: &[SocketAddr]) -> Vec<SocketAddr> {
 
 fn is_at(socket: &Socket, address: SocketAddr) -> bool {
     // Without IPv6, `::` is bound as `0.0.0.0`.
-    let if_supported = |it| Socket::new(Domain::for_address(it), Type::STREAM, None).map(|_| it);
+    let if_supported =
+        |address| Socket::new(Domain::for_address(address), Type::STREAM, None).map(|_| address);
     let own = socket.local_addr().ok().and_then(|own| own.as_socket());
     own == Some(or_ipv4(address, if_supported).unwrap_or(address))
 }
@@ -92,14 +93,16 @@ pub(super) fn listen(
     let passed = passed(options).into_iter().map(inherited::take_one);
     let passed = (passed.collect::<io::Result<Vec<_>>>()).map_err(at("an inherited socket".to_owned()))?;
     let (passed_unix, passed_tcp): (Vec<_>, Vec<_>) =
-        (passed.into_iter()).partition(|it| it.local_addr().is_ok_and(|it| it.is_unix()));
+        (passed.into_iter()).partition(|socket| socket.local_addr().is_ok_and(|address| address.is_unix()));
 
     let mut own = Vec::new();
     let mut open = |address: SocketAddr| -> io::Result<Vec<TcpListener>> {
         let found = kept.extract_if(.., |socket| is_at(socket, address));
         let mut sockets = Vec::from_iter(found.map(TcpListener::from));
         if sockets.is_empty() {
-            sockets = or_ipv4(address, |it| listener::listeners(it, threads, Place::Free))?;
+            sockets = or_ipv4(address, |address| {
+                listener::listeners(address, threads, Place::Free)
+            })?;
         }
         for socket in &sockets {
             own.push(SockRef::from(socket).try_clone()?);

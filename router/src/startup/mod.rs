@@ -57,7 +57,8 @@ pub(crate) fn start(
     let nodes = embedded_nodes(&line.options)?;
     let disk = Disk::start().map_err(StartError::Thread)?;
     let checked = Checked::new(&line, threads, &nodes, &disk)?;
-    let (options, around) = (line.options, line.host);
+    let options = line.options;
+    let around = line.host;
     own_address::check(&options, &checked.config)?;
 
     let access = Access {
@@ -123,7 +124,8 @@ pub(crate) fn start(
     if admin.is_some() {
         shared.registry.misses.get_or_init(Default::default);
     }
-    let (config, vital) = (shared.config.load_full(), Vital::default());
+    let config = shared.config.load_full();
+    let vital = Vital::default();
     let ledger = ledger::start(&shared.invalidations, (membership, shared.role.clone()), &vital)?;
     let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;
     let stop = Stop::new(handles, options.drain_timeout);

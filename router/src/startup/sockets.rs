@@ -89,7 +89,8 @@ pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, Start
     if tcp.is_empty() && tls.is_empty() && unix.is_none() {
         return Err(StartError::NoSocket);
     }
-    let (mut tcp, mut tls) = (tcp.into_iter(), tls.into_iter());
+    let mut tcp = tcp.into_iter();
+    let mut tls = tls.into_iter();
     let listeners = (0..threads).map(|_| {
         let unix = unix.as_ref().map(UnixListener::try_clone).transpose();
         Ok(Listeners {

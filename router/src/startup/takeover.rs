@@ -40,7 +40,7 @@ pub(crate) fn ask_to_leave(predecessor: &str, token: Option<&Token>) -> Result<(
     }
 }
 
-/// Retries `attempt` while the old router may still hold what it needs, for at most `patience`.
+/// Retries `attempt` while the old router may still hold what it needs, for at most `timeout`.
 pub(crate) fn patiently<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, StartError>,

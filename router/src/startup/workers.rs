@@ -38,7 +38,9 @@ fn worker_thread(
     common: &Arc<Common>,
     vital: &Vital,
 ) -> Result<(JoinHandle<()>, WorkerHandle), StartError> {
-    let (config, shared, vital) = (Arc::clone(config), Arc::clone(shared), vital.clone());
+    let config = Arc::clone(config);
+    let shared = Arc::clone(shared);
+    let vital = vital.clone();
     let common = Arc::clone(common);
     let (tell, told) = mpsc::channel();
     let thread = std::thread::Builder::new()

@@ -128,10 +128,8 @@ pub(crate) fn for_mcrouter(shared: &Shared) -> Stats {
         ("failover", &figures.failovers, ""),
     ] {
         for (name, rated) in list {
-            let (rate, counter) = (
-                format!("{prefix}_{name}{suffix}"),
-                format!("{prefix}_{name}{suffix}_count"),
-            );
+            let rate = format!("{prefix}_{name}{suffix}");
+            let counter = format!("{prefix}_{name}{suffix}_count");
             stats.retain(|(known, _)| *known != rate);
             stats.push((rate, format!("{:.3}", rated.per_second)));
             if stats.iter().all(|(known, _)| *known != counter) {

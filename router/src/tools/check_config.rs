@@ -100,7 +100,7 @@ fn check_places(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that `folder` is writable by creating and removing a file.
+/// Checks that `directory` is writable by creating and removing a file.
 fn writable(directory: &Path) -> std::io::Result<()> {
     let probe = directory.join(format!(".check-config-{}", std::process::id()));
     std::fs::File::create(&probe)?;

@@ -55,7 +55,8 @@ fn pool(output: &mut String, before: &PoolView, after: &PoolView) {
         "pool {name}: {:.1} % of the keys move",
         moved.key_fraction() * 100.0
     );
-    let (hash, new_hash) = (placed.hash(), placed_anew.hash());
+    let hash = placed.hash();
+    let new_hash = placed_anew.hash();
     if hash != new_hash {
         let _ = writeln!(output, "  hash {hash} becomes {new_hash}");
     }

@@ -165,7 +165,8 @@ mod tests {
         };
         let mut described = BTreeSet::new();
         let mut row = |name: &str, of: &Value| {
-            let (mut plain, mut description) = (Vec::new(), String::new());
+            let mut plain = Vec::new();
+            let mut description = String::new();
             for (key, value) in of["properties"].as_object().expect("keys") {
                 match about(value) {
                     _ if ["type", "name"].contains(&key.as_str()) => {}

@@ -104,7 +104,8 @@ pub(crate) fn like(options: &Options, client: &str, keys: &[String]) -> Result<S
         .map_err(|error| error.to_string())?;
     let servers = Vec::from_iter(hash.servers.iter().map(|(server, _)| server));
     let named = runtime.block_on(look_up(&servers, &tls, keys))?;
-    let (mut stored, mut said) = (named.clone(), String::new());
+    let mut stored = named.clone();
+    let mut said = String::new();
     if hash.chance(&named) > CHANCE_MAX {
         for server in &servers {
             match runtime.block_on(list(server, &tls, LISTED_MAX / servers.len())) {
@@ -138,9 +139,12 @@ pub(crate) fn like(options: &Options, client: &str, keys: &[String]) -> Result<S
             return Err(said.trim_end().to_owned());
         }
     }
-    for key in named.keys().filter(|_| named.len() == 1) {
-        let (place, key) = (hash.place(key), key.escape_ascii());
-        said += &format!("{client} puts \"{key}\" on {place}, and there it is\n");
+    if named.len() == 1 {
+        for key in named.keys() {
+            let place = hash.place(key);
+            let key = key.escape_ascii();
+            said += &format!("{client} puts \"{key}\" on {place}, and there it is\n");
+        }
     }
     said += &format!("{client} finds {} of {all} keys. ", found.len());
     Ok(said + &certainty(&hash, &found))
@@ -199,11 +203,13 @@ fn advice(options: &Options, found: &Stored, missed: &Stored) -> String {
 /// Asks all servers for `keys`. Each must be on one of them.
 async fn look_up(servers: &[&Server], tls: &Tls, keys: &[String]) -> Result<Stored, String> {
     let mut stored = Stored::new();
-    for server in servers.iter().filter(|_| !keys.is_empty()) {
-        let held = held_by(server, tls, keys).await;
-        for key in held.map_err(|error| format!("cannot ask {}: {error}", server.name))? {
-            let holders = stored.entry(key.clone().into_bytes()).or_default();
-            holders.insert(server.name.clone());
+    if !keys.is_empty() {
+        for server in servers.iter() {
+            let held = held_by(server, tls, keys).await;
+            for key in held.map_err(|error| format!("cannot ask {}: {error}", server.name))? {
+                let holders = stored.entry(key.clone().into_bytes()).or_default();
+                holders.insert(server.name.clone());
+            }
         }
     }
     match keys.iter().find(|key| !stored.contains_key(key.as_bytes())) {

@@ -45,7 +45,8 @@ pub(super) fn close_with_quit(
     let closing = Closing::new(counters);
     let closes = async move {
         let _closing = closing;
-        let (mut socket, mut replies) = (socket, Some(replies));
+        let mut socket = socket;
+        let mut replies = Some(replies);
         let read = |bytes: &[u8]| drop(replies.take_if(|replies| !replies.read(bytes, &mut named)));
         let ending = closed(&mut socket, &last, read).await;
         named.end(ending);
@@ -60,7 +61,8 @@ pub(super) fn close_with_quit(
 /// Enables keepalives, so that the connection fails if the peer host is dead or has restarted.
 fn notice_a_dead_peer(socket: &Socket) {
     if let Some(stream) = socket.tcp() {
-        let (socket, second) = (SockRef::from(stream), Duration::from_secs(1));
+        let socket = SockRef::from(stream);
+        let second = Duration::from_secs(1);
         // Ignore a failure to set the keepalive options. Without them, the connection ends only when the peer
         // closes it.
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(second).with_interval(second));

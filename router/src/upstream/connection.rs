@@ -436,7 +436,8 @@ impl ServerConnection {
     }
 
     pub(super) fn connect(&mut self, now: Micros) {
-        let (destination, tls) = (Arc::clone(&self.destination), self.tls.clone());
+        let destination = Arc::clone(&self.destination);
+        let tls = self.tls.clone();
         // Probes use a short connect timeout, so that one lost packet does not delay a server's recovery by a
         // second.
         let timeout = match self.health.tko() {

@@ -24,7 +24,8 @@ pub(super) async fn greet(
 ) -> io::Result<(Socket, NamedConnection)> {
     let mut greeting = ledger.greeting(server).await;
     if !greeting.request().is_empty() {
-        let (mut sent, mut input) = (0, Vec::new());
+        let mut sent = 0;
+        let mut input = Vec::new();
         poll_fn(
             |cx| match exchange(&mut socket, cx, &mut greeting, (&mut sent, &mut input)) {
                 Ok(false) => Poll::Pending,

@@ -39,10 +39,10 @@ impl ServerConnection {
     /// When to open a second connection.
     pub(super) fn next_suspicion(&self) -> Option<Micros> {
         let can_be_repeated = !self.unanswered.is_empty() && self.rival.is_none();
-        let sent = self
-            .flight
-            .oldest()
-            .filter(|_| can_be_repeated && self.may_be_forgotten())?;
+        let sent = self.flight.oldest()?;
+        if !can_be_repeated || !self.may_be_forgotten() {
+            return None;
+        }
         Some(sent.after(self.destination.server_timeout / SUSPECTED_AFTER))
     }
 
@@ -69,7 +69,8 @@ impl ServerConnection {
             self.unanswered = BytesMut::new();
             return;
         }
-        let (server, ledger) = (Arc::clone(&self.destination), Arc::clone(&self.ledger));
+        let server = Arc::clone(&self.destination);
+        let ledger = Arc::clone(&self.ledger);
         let opening = open(
             Arc::clone(&server),
             self.tls.clone(),
@@ -90,7 +91,8 @@ impl ServerConnection {
             return false;
         };
         let all = self.repeatable();
-        (self.rival, self.unanswered) = (None, BytesMut::new());
+        self.rival = None;
+        self.unanswered = BytesMut::new();
         let (Ok((socket, named)), Some(all)) = (greeted, all) else {
             return false;
         };
@@ -99,7 +101,9 @@ impl ServerConnection {
             socket.abort();
         }
         self.ended.add(&self.account);
-        (self.out, self.sent, self.progress_at) = (all, 0, now);
+        self.out = all;
+        self.sent = 0;
+        self.progress_at = now;
         self.greeted(socket, named, now);
         true
     }

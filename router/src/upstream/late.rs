@@ -83,7 +83,8 @@ impl ServerConnection {
                     if self.second_tries.take(entry.tag.keys, now) {
                         self.failures.push(entry.tag, note, UpstreamError::Overtaken);
                         entry.tag.to = ReplyTo::Superseded;
-                        (entry.tag.attempt, entry.tag.watcher) = (Attempt::REPEAT, Watcher::NONE);
+                        entry.tag.attempt = Attempt::REPEAT;
+                        entry.tag.watcher = Watcher::NONE;
                     }
                     entry.tag.attempt = entry.tag.attempt.without_limit();
                 }

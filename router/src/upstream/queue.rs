@@ -123,7 +123,8 @@ impl<T> Queue<T> {
             }
         });
         self.barriers += usize::from(sender.is_none() && waiting.class == Class::Write);
-        (self.len, self.len_bytes) = (self.len + 1, self.len_bytes + waiting.len_bytes);
+        self.len += 1;
+        self.len_bytes += waiting.len_bytes;
         lane.len_bytes += waiting.len_bytes;
         lane.requests.push_back((place, waiting));
     }
@@ -136,8 +137,8 @@ impl<T> Queue<T> {
                 if sender.is_none() {
                     self.rotation[class].push_back(sender);
                 } else if let Some(lane) = self.lanes.remove(&sender) {
-                    (self.len, self.len_bytes) =
-                        (self.len - lane.requests.len(), self.len_bytes - lane.len_bytes);
+                    self.len -= lane.requests.len();
+                    self.len_bytes -= lane.len_bytes;
                     all.extend(lane.requests);
                 }
             }
@@ -180,7 +181,8 @@ impl<T> Queue<T> {
         let lane = self.lanes.get_mut(&sender)?;
         let (_, waiting) = lane.requests.pop_front()?;
         lane.len_bytes -= waiting.len_bytes;
-        (self.len, self.len_bytes) = (self.len - 1, self.len_bytes - waiting.len_bytes);
+        self.len -= 1;
+        self.len_bytes -= waiting.len_bytes;
         self.barriers -= usize::from(sender.is_none() && waiting.class == Class::Write);
         Some(waiting)
     }

@@ -118,7 +118,8 @@ impl ServerConnection {
         self.counters.bytes_read.add(length as u64);
         self.progress_at = now;
         if !self.unanswered.is_empty() {
-            (self.unanswered, self.rival) = (BytesMut::new(), None);
+            self.unanswered = BytesMut::new();
+            self.rival = None;
         }
         if is_new {
             Received::Scratch(length, more)

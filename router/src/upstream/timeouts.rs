@@ -31,7 +31,8 @@ enum TimeoutOutcome {
 impl ServerConnection {
     #[inline]
     fn next_late(&self) -> Option<Micros> {
-        let (sent, timeout) = (self.flight.oldest()?, self.destination.server_timeout);
+        let sent = self.flight.oldest()?;
+        let timeout = self.destination.server_timeout;
         Some(match self.progress_at > sent {
             true => {
                 (self.progress_at.after(timeout)).min(sent.after(timeout.saturating_mul(SENDING_TIMEOUTS)))
@@ -52,7 +53,11 @@ impl ServerConnection {
     /// The next time at which [`ServerConnection::on_time`] must be called.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Micros> {
-        let late = self.next_attempt_late.filter(|_| !self.flight.is_empty());
+        let late = if self.flight.is_empty() {
+            None
+        } else {
+            self.next_attempt_late
+        };
         let timeout = self.next_timeout();
         if late.is_none() && !self.has_waiting() {
             return timeout.map(|timeout| timeout.max(self.excused_until));

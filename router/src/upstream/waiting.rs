@@ -74,7 +74,8 @@ impl ServerConnection {
         }
         self.backlog.grew = now;
         self.counters.queued.add(1);
-        let (len_bytes, request) = (wire.capacity(), Unsent { asked, wire, note });
+        let len_bytes = wire.capacity();
+        let request = Unsent { asked, wire, note };
         self.backlog.queue.push(
             sender,
             Waiting {
@@ -133,7 +134,8 @@ impl ServerConnection {
     #[cold]
     pub(crate) fn send_waiting(&mut self, now: Micros) {
         loop {
-            let (window, may_exceed) = (&self.window, self.flight.is_empty());
+            let window = &self.window;
+            let may_exceed = self.flight.is_empty();
             let cost = |unsent: &Unsent| window.cost(unsent.wire.len(), unsent.asked.keys_read());
             let fitting = |next: &Waiting<Unsent>| {
                 Some(cost(&next.request)).filter(|cost| may_exceed || window.has_room(*cost))
@@ -236,7 +238,8 @@ impl ServerConnection {
         if self.backlog.check_at().is_none_or(|at| now < at) {
             return false;
         }
-        let (time_limit, timeout) = (self.timeout(now), self.destination.server_timeout);
+        let time_limit = self.timeout(now);
+        let timeout = self.destination.server_timeout;
         self.backlog.check_at = now.after(time_limit / CHECKS);
         if self.backlog.has_lasted(time_limit / 2, now) {
             self.window.note_overload();
@@ -248,7 +251,8 @@ impl ServerConnection {
         invalidation::internal::client_queues(&self.account)
             .note(self.window.limit_bytes() * self.peers, time_limit / 2);
         // A server that has been silent since a get arrived is stalled, and not overloaded.
-        let (progress_at, longer) = (self.progress_at, timeout - self.short_timeout);
+        let progress_at = self.progress_at;
+        let longer = timeout - self.short_timeout;
         let expired = self.backlog.queue.expire(|waiting| match waiting.class {
             Class::Read if progress_at <= waiting.since => waiting.since.after(time_limit + longer) <= now,
             Class::Read => waiting.since.after(time_limit) <= now,

@@ -167,7 +167,8 @@ impl Window {
             }
             _ => (1, took_us),
         };
-        let (is_small_and_alone, backlog) = (cost == backlog && cost <= SMALL_BYTES, u64::from(backlog));
+        let is_small_and_alone = cost == backlog && cost <= SMALL_BYTES;
+        let backlog = u64::from(backlog);
         let is_distance = self.first_slow.is_some_and(|(first_backlog, first_us)| {
             backlog >= 2 * first_backlog && took_us <= first_us + first_us / 4
                 || 2 * backlog <= first_backlog && took_us >= first_us - first_us / 4
@@ -177,7 +178,8 @@ impl Window {
         });
         let distance_us = took_us.min(self.timeout_us - self.timeout_us / QUEUEING_PART);
         if self.busy_for == 0 && (is_small_and_alone || is_distance) {
-            (self.base_us, self.known_us) = (distance_us, None);
+            self.base_us = distance_us;
+            self.known_us = None;
         } else if took_us < self.base_us {
             self.base_us = took_us;
             self.known_us = self.known_us.filter(|known_us| *known_us < took_us);
@@ -185,7 +187,8 @@ impl Window {
             .known_us
             .take_if(|_| took_us > self.base_us + self.queueing_us)
         {
-            (self.base_us, self.alone) = (known_us, (0, 0));
+            self.base_us = known_us;
+            self.alone = (0, 0);
         } else if (self.alone.0 >= ALONE_MIN || has_grown_freely) && took_us > self.base_us + noise_us {
             self.known_us.get_or_insert(self.base_us);
             self.base_us = distance_us;
@@ -194,14 +197,17 @@ impl Window {
 
     #[cold]
     fn adapt(&mut self, Load { cost, backlog }: Load, took_us: u64) {
-        let (backlog, allowed_us) = (u64::from(backlog), self.base_us + self.queueing_us);
+        let backlog = u64::from(backlog);
+        let allowed_us = self.base_us + self.queueing_us;
         if took_us <= self.base_us + self.queueing_us / NOISE_PART {
-            (self.first_slow, self.first_timely) = (None, None);
+            self.first_slow = None;
+            self.first_timely = None;
             self.limit_bytes = (self.limit_bytes + cost as usize).min(self.max_bytes);
         } else if took_us <= allowed_us {
             self.first_slow = None;
             self.first_timely.get_or_insert((backlog, took_us));
-            let (cost, limit) = (cost as usize, self.limit_bytes);
+            let cost = cost as usize;
+            let limit = self.limit_bytes;
             let fitting = usize::try_from(backlog.saturating_mul(allowed_us) / took_us).unwrap_or(usize::MAX);
             // Requests come in whole numbers, so a small window that only followed `fitting` could stay as it is.
             let is_probing = self.busy_for > 0 && backlog > cost as u64;
@@ -251,7 +257,8 @@ impl Window {
 
     /// Opens the window fully, because nothing has had to wait for a long time.
     pub(super) const fn widen(&mut self) {
-        (self.limit_bytes, self.is_overloaded) = (self.max_bytes, false);
+        self.limit_bytes = self.max_bytes;
+        self.is_overloaded = false;
     }
 
     /// Counts only these requests as unanswered, after others were taken back or have failed.
@@ -274,7 +281,9 @@ mod tests {
     /// Keeps the window full for `seconds`. The server needs `work_us` for each request, and its reply travels for
     /// `distance_us`. Returns the replies and the longest time of one in the last second.
     fn saturate(window: &mut Window, (work_us, distance_us): (u64, u64), seconds: u64) -> (u64, u64) {
-        let (mut now, mut free_at, mut sent) = (0, 0, VecDeque::new());
+        let mut now = 0;
+        let mut free_at = 0;
+        let mut sent = VecDeque::new();
         let (mut replies, mut longest) = (0, 0);
         while now < seconds * 1000 * MS || !sent.is_empty() {
             while now < seconds * 1000 * MS && (sent.is_empty() || window.has_room(20_000)) {
@@ -286,7 +295,8 @@ mod tests {
             window.note_overload();
             window.answered(load, u32::from(sent_at > 0), now - sent_at);
             if ((seconds - 1) * 1000 * MS..seconds * 1000 * MS).contains(&now) {
-                (replies, longest) = (replies + 1, longest.max(now - sent_at));
+                replies += 1;
+                longest = longest.max(now - sent_at);
             }
         }
         (replies, longest)
@@ -333,7 +343,8 @@ mod tests {
     #[test]
     fn uneven_replies_leave_room_for_the_requests_of_a_quiet_connection() {
         for (seed, value_bytes) in (0..100).zip([10, 4000].into_iter().cycle()) {
-            let (mut dice, mut window) = (Dice(seed), window());
+            let mut dice = Dice(seed);
+            let mut window = window();
             (0..100).for_each(|_| window.learn(value_bytes, 1));
             let cost = window.cost(20, 1);
             for _ in 0..100 {
@@ -349,11 +360,10 @@ mod tests {
     #[test]
     fn every_state_reaches_the_full_window_within_a_few_round_trips() {
         for seed in 0..2000 {
-            let (mut dice, mut window) = (Dice(seed), window());
-            let (cost, distance_us) = (
-                dice.pick(&[600, 20_000, 300_000]),
-                dice.pick(&[0, 50, 200, 400, 800]) * MS,
-            );
+            let mut dice = Dice(seed);
+            let mut window = window();
+            let cost = dice.pick(&[600, 20_000, 300_000]);
+            let distance_us = dice.pick(&[0, 50, 200, 400, 800]) * MS;
             for _ in 0..dice.below(30) {
                 let loads = Vec::from_iter((0..=dice.below(5)).map(|_| window.send(cost)));
                 for load in loads {
@@ -383,7 +393,9 @@ mod tests {
     fn connections_that_share_a_busy_server_do_not_outbid_each_other() {
         for (connections, work_us) in [(8, 400), (8, 8 * MS), (64, 200)] {
             let mut windows = Vec::from_iter((0..connections).map(|_| window()));
-            let (mut free_at, mut sent, mut longest) = (0, VecDeque::new(), 0);
+            let mut free_at = 0;
+            let mut sent = VecDeque::new();
+            let mut longest = 0;
             for (number, window) in windows.iter_mut().enumerate() {
                 free_at += work_us;
                 sent.push_back((number, window.send(2000), 0, free_at));

@@ -29,7 +29,9 @@ impl Following {
         let rule = "repeat_after = '0s'\n[[rule]]\ntable = 'users'\nkeys = ['user:{id}']";
         std::fs::write(&rules, rule).expect("written");
         let mut options = vec!["-c", &config, "--invalidation-rules", &rules];
-        options.extend(["--state", &state].into_iter().filter(|_| has_state));
+        if has_state {
+            options.extend(["--state", &state]);
+        }
         let router = router(&options);
         Self {
             admin: router.admin_addr().expect("an admin address"),

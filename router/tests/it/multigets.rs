@@ -66,7 +66,8 @@ impl Bench {
 
     /// Runs `client` on a new connection. Returns the number of round trips to the pool of `prefix`.
     fn count(&mut self, prefix: &str, client: impl FnOnce(Client) + Send + 'static) -> usize {
-        let (connection, events) = (Client::of(self.router.addr()), self.events.0.clone());
+        let connection = Client::of(self.router.addr());
+        let events = self.events.0.clone();
         let client = thread::spawn(move || {
             client(connection);
             events.send(Event::Answered).expect("the test waits");
@@ -82,7 +83,8 @@ impl Bench {
 
     /// Gets one key for each of `sizes`, checks the reply, and returns the number of round trips.
     fn get(&mut self, prefix: &str, sizes: &[usize]) -> usize {
-        let (keys, sizes) = (keys(prefix, sizes), sizes.to_vec());
+        let keys = keys(prefix, sizes);
+        let sizes = sizes.to_vec();
         self.count(prefix, move |mut client| {
             client.send(format!("get {}\r\n", keys.join(" ")).as_bytes());
             let values = client.values().expect("values");

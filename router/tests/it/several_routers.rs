@@ -142,7 +142,8 @@ fn each_router_shows_the_hit_rate_of_all_clients_by_prefix() {
 fn the_cluster_names_a_router_whose_figures_are_missing() {
     let nodes = Nodes::start(1);
     let first = router(&["--sharded", &nodes.list(), "--coordinator", "own"]);
-    let (list, coordinator) = (nodes.list(), format!("http://{}", admin(&first)));
+    let list = nodes.list();
+    let coordinator = format!("http://{}", admin(&first));
     let args = [
         "router",
         "-p",

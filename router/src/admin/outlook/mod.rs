@@ -183,8 +183,10 @@ impl Evidence {
                 }
             });
         pool.evictions_per_second = evictions.sum::<f64>() / pool.copies as f64;
-        (pool.memory_bytes, pool.item_bytes) = (limits.min().unwrap_or(0), sum("bytes"));
-        (pool.reads_per_second, pool.hit_rate) = (self.reads.gets(), self.reads.hit_rate());
+        pool.memory_bytes = limits.min().unwrap_or(0);
+        pool.item_bytes = sum("bytes");
+        pool.reads_per_second = self.reads.gets();
+        pool.hit_rate = self.reads.hit_rate();
         pool.counted_reads = Some(self.reads.counted);
         pool.busiest = self.reads.busiest();
         pool.uptime_seconds = self.servers.iter().map(|server| server.number("uptime")).min();
@@ -215,10 +217,8 @@ pub(super) async fn of_cluster(
     State(admin): State<Admin>,
     Extension(recorder): Extension<Arc<Recorder>>,
 ) -> Response {
-    let (config, reads) = (
-        admin.shared.config.load_full(),
-        all_reads(&admin, &recorder).await,
-    );
+    let config = admin.shared.config.load_full();
+    let reads = all_reads(&admin, &recorder).await;
     let mut pools = Vec::new();
     for view in config.pools.iter().filter(|view| !view.pool.servers.is_empty()) {
         let servers = view.pool.servers.iter();
@@ -248,10 +248,8 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
     if outlook.is_younger_than(AGES.0) {
         return;
     }
-    let (config, reads) = (
-        admin.shared.config.load_full(),
-        all_reads(&admin, &recorder).await,
-    );
+    let config = admin.shared.config.load_full();
+    let reads = all_reads(&admin, &recorder).await;
     let mut shown = HashMap::new();
     for view in config
         .pools
@@ -269,7 +267,8 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
 
 /// Replaces the servers' own estimate in the pools of `GET /status`, where that is not the one of the clients.
 pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools: &mut Value) {
-    let (config, outlook) = (admin.shared.config.load_full(), &recorder.outlook);
+    let config = admin.shared.config.load_full();
+    let outlook = &recorder.outlook;
     for view in config
         .pools
         .iter()
@@ -291,7 +290,8 @@ pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools
         let is_fresh = outlook.is_younger_than(AGES.1);
         let shown = outlook.shown.lock();
         let known = shown.as_ref().and_then(|(_, pools)| pools.get(&view.pool.name));
-        let memory = match (silent, known.filter(|_| is_fresh)) {
+        let known = if is_fresh { known } else { None };
+        let memory = match (silent, known) {
             (Some(server), _) => missing(&down(server)),
             (None, Some(memory)) => memory.clone(),
             (None, None) => missing("a router or a server has not answered yet"),

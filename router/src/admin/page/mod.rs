@@ -157,7 +157,11 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
             let keys = ConnectionCounters::keys_of(&here);
             let latency = stats::totals(&here);
             let state = shared.registry.state(&server.name);
-            let memory = recorder.memory(&server.name).filter(|_| !is_down(state));
+            let memory = if is_down(state) {
+                None
+            } else {
+                recorder.memory(&server.name)
+            };
             json!({
                 "name": server.name,
                 "address": server.address.to_string(),

@@ -72,7 +72,8 @@ pub(crate) async fn cluster(
     recorder: Extension<Arc<Recorder>>,
     Extension(sees): Extension<Sees>,
 ) -> Response {
-    let (others, shared) = (others(&admin), &admin.shared);
+    let others = others(&admin);
+    let shared = &admin.shared;
     let reports = ask_all(&others, "/traffic").await.into_iter();
     let reports = reports.map(|answer| {
         serde_json::from_value(answer.map_err(|why| why.to_string())?).map_err(|why| why.to_string())

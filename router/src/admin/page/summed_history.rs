@@ -69,7 +69,8 @@ fn update_hit_rates(view: &mut Value) {
             .iter()
             .zip(steps(&series["misses_per_second"]));
         let rates = gets.map(|(hits, misses)| {
-            let (hits, misses) = (hits.as_f64()?, misses.as_f64()?);
+            let hits = hits.as_f64()?;
+            let misses = misses.as_f64()?;
             (hits + misses > 0.0).then(|| hits / (hits + misses))
         });
         series["hit_rate"] = json!(Vec::from_iter(rates));
@@ -83,7 +84,8 @@ fn update_hit_rates(view: &mut Value) {
 pub(super) fn add_up(sum: &mut Value, others: &[Option<Value>]) {
     let length = usize::try_from(sum["steps"].as_u64().unwrap_or(0)).unwrap_or(0);
     let silent = others.iter().filter(|other| other.is_none()).count();
-    let (mut missing, mut is_blank) = (vec![silent; length], vec![false; length]);
+    let mut missing = vec![silent; length];
+    let mut is_blank = vec![false; length];
     let lost_steps = SHARED_SAVE_SECONDS / sum["step_seconds"].as_u64().unwrap_or(1).max(1);
     let parts = others
         .iter()
@@ -145,7 +147,7 @@ pub(super) fn prefer_recorded(sum: &mut Value, recorded: &Value, machines: &[Opt
     let figures = |of: fn(&Machines) -> f64| {
         Vec::from_iter(machines.iter().map(|machines| json!(machines.as_ref().map(of))))
     };
-    take(&mut sum[MISSING], &figures(|it| it.missing));
+    take(&mut sum[MISSING], &figures(|point| point.missing));
     let line = |of: fn(&Machines) -> f64| {
         let mut values = json!(vec![Value::Null; steps(&sum[MISSING]).len()]);
         take(&mut values, &figures(of));

@@ -165,7 +165,8 @@ impl Recorder {
 
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
-        let (hot_keys, large_keys) = (shared.registry.recent_keys(), shared.registry.large_keys());
+        let hot_keys = shared.registry.recent_keys();
+        let large_keys = shared.registry.large_keys();
         let (reasons, causes) = self.explained.lock().recent();
         self.readings
             .lock()
@@ -223,7 +224,8 @@ impl Recorder {
 
     /// The number of servers that each pool needs, or NaN if that is unknown.
     pub(crate) fn servers_needed(&self, shared: &Shared) -> Vec<(String, f64)> {
-        let (config, needed) = (shared.config.load(), self.needed.lock());
+        let config = shared.config.load();
+        let needed = self.needed.lock();
         let of = |pool: &String| needed.get(pool).and_then(Needed::servers);
         let pools = config.pools.iter().map(|view| &view.pool.name);
         pools
@@ -286,7 +288,8 @@ impl Drop for SavedAtEnd {
 async fn record(saved: SavedAtEnd) {
     let SavedAtEnd(recorder, shared) = &saved;
     let mut before = Before::default();
-    let (mut saved_at, mut saved_mark) = (clock::unix().as_secs(), None);
+    let mut saved_at = clock::unix().as_secs();
+    let mut saved_mark = None;
     loop {
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
@@ -302,7 +305,8 @@ async fn record(saved: SavedAtEnd) {
             true => SAVE_SECONDS,
         };
         if now >= saved_at + pause {
-            (saved_at, saved_mark) = (now, mark);
+            saved_at = now;
+            saved_mark = mark;
             // This thread also renews the router's session, so it must not wait for a disk.
             let recorder = Arc::clone(recorder);
             let _is_stopping = spawn_blocking(move || recorder.save()).await;
@@ -322,8 +326,8 @@ impl Recorder {
         let mut current = HashMap::new();
         let mut rates = |subject: &Subject, counted: Counted, latency: Totals| {
             let old = before.counted.get(subject);
-            let point = match old.filter(|_| !is_first) {
-                Some((old, times)) => {
+            let point = match old {
+                Some((old, times)) if !is_first => {
                     let new = latency.since(times);
                     let quantile = |share| match new.count() {
                         0 => f64::NAN,
@@ -334,16 +338,18 @@ impl Recorder {
                         .with(Measure::Median, quantile(0.5))
                         .with(Measure::Slow, quantile(0.99))
                 }
-                None => Point::default(),
+                _ => Point::default(),
             };
             current.insert(subject.clone(), (counted, latency));
             point
         };
         let mut all_memory = Point::default();
-        let (mut pools, mut servers) = (Vec::new(), BTreeMap::new());
+        let mut pools = Vec::new();
+        let mut servers = BTreeMap::new();
         let mut all = Vec::new();
         for view in &config.pools {
-            let (mut of_pool, mut pool_memory) = (Vec::new(), Point::default());
+            let mut of_pool = Vec::new();
+            let mut pool_memory = Point::default();
             for server in &view.pool.servers {
                 let counted: Vec<&ConnectionCounters> =
                     destinations.get(&server.name).into_iter().flatten().collect();
@@ -367,10 +373,8 @@ impl Recorder {
         let point = rates(&subject, reading.all, stats::totals(&all));
         self.readings.lock().add(reading);
         let first = std::iter::once((subject, with_memory(point, &all_memory)));
-        let (points, suffix) = (
-            first.chain(pools).chain(servers.into_values()),
-            machine(shared).map(|name| format!(", as seen from {name}")),
-        );
+        let points = first.chain(pools).chain(servers.into_values());
+        let suffix = machine(shared).map(|name| format!(", as seen from {name}"));
         history::internal::record_with_suffix(
             &mut self.history.lock(),
             now,
@@ -448,7 +452,8 @@ fn counted_at_pool(counted: &[&ConnectionCounters]) -> Counted {
 /// Runs a round each second: marks events, asks the servers and explains the misses.
 async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
     let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained, past);
-    let (mut watcher, mut forecast_at) = (Watcher::start(&shared), clock::unix().as_secs() + MEMORY_SECONDS);
+    let mut watcher = Watcher::start(&shared);
+    let mut forecast_at = clock::unix().as_secs() + MEMORY_SECONDS;
     let mut fullness = Fullness::default();
     loop {
         let taken = explainer.take();

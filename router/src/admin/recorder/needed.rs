@@ -80,7 +80,8 @@ pub(super) fn fewest(servers: &[(u64, Answer)]) -> Option<Need> {
     let allowed = (MARGIN * least).max(least + NEGLIGIBLE * gets);
     // Start the search at the smallest memory size for which every server has a miss estimate.
     let smallest = known.iter().map(|server| server.recent_misses.0[0].0);
-    let (mut too_small, mut enough) = (smallest.fold(0.0, f64::max), f64::from(REFERENCE));
+    let mut too_small = smallest.fold(0.0, f64::max);
+    let mut enough = f64::from(REFERENCE);
     for _ in 0..SEARCH_STEPS {
         let middle = f64::midpoint(too_small, enough);
         if misses(middle) <= allowed {
@@ -124,15 +125,19 @@ impl Needed {
     ) {
         let (known, settled_at) = self.servers.get_or_insert((servers, now));
         if *known != servers {
-            (*known, *settled_at) = (servers, now + SETTLE_SECONDS);
+            *known = servers;
+            *settled_at = now + SETTLE_SECONDS;
         }
         let is_settled = now >= *settled_at;
-        let Some(fewest) = fewest.filter(|_| traffic.gets > 0.0) else {
-            if now > self.heard_at + SILENCE_MAX_SECONDS {
-                self.estimates.clear();
-                self.peaks.clear();
+        let fewest = match fewest {
+            Some(fewest) if traffic.gets > 0.0 => fewest,
+            _ => {
+                if now > self.heard_at + SILENCE_MAX_SECONDS {
+                    self.estimates.clear();
+                    self.peaks.clear();
+                }
+                return;
             }
-            return;
         };
         self.heard_at = now;
         if is_settled {
@@ -235,7 +240,8 @@ mod tests {
 
     #[test]
     fn there_is_no_figure_unless_half_of_the_servers_have_an_estimate() {
-        let (known, new) = (server([300, 200, 100, 100]), (0, Answer::NotYet));
+        let known = server([300, 200, 100, 100]);
+        let new = (0, Answer::NotYet);
         assert!(fewest(&[known.clone(), new.clone()]).is_some());
         assert_eq!(fewest(&[known, new, (0, Answer::Unknown)]), None);
         assert_eq!(fewest(&[]), None);

@@ -26,7 +26,8 @@ pub(super) struct Reports {
 impl Reports {
     /// A server of several pools counts for the first. Different servers with one name are called `POOL/NAME`.
     pub(super) fn of(config: &Config, visits: &HashMap<Address, Visit>, asked_at: Instant) -> Self {
-        let (mut seen, mut namesakes) = (HashSet::new(), HashMap::<&str, usize>::new());
+        let mut seen = HashSet::new();
+        let mut namesakes = HashMap::<&str, usize>::new();
         let distinct = Vec::from_iter(
             config
                 .servers()

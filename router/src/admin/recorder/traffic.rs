@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn the_hit_rate_is_that_of_the_last_minute_and_a_large_key_is_listed_among_popular_ones() {
-        let (start, mut readings) = (servers::clock::now(), Readings::default());
+        let start = servers::clock::now();
+        let mut readings = Readings::default();
         // All gets hit for five minutes. Then one in four does.
         let reading = |seconds: u64| Reading {
             at: start + Duration::from_secs(seconds),

@@ -31,7 +31,8 @@ pub(super) struct Watcher {
 
 impl Watcher {
     pub(super) fn start(shared: &Shared) -> Self {
-        let (warm, mut progress) = (Arc::<Mutex<Warm>>::default(), shared.change.progress.subscribe());
+        let warm = Arc::<Mutex<Warm>>::default();
+        let mut progress = shared.change.progress.subscribe();
         let seen = Arc::clone(&warm);
         tokio::spawn(async move {
             while progress.changed().await.is_ok() {
@@ -59,7 +60,8 @@ impl Watcher {
         // those of its cluster, and neither is the resize with which a cluster is founded.
         let is_founding = self.is_newcomer && shared.change.progress.borrow().phase != Phase::Steady;
         let has_served = self.snapshot.is_some() || shared.gate.is_ready() && !is_founding;
-        let (config, mut progress) = (shared.config.load_full(), shared.change.progress.subscribe());
+        let config = shared.config.load_full();
+        let mut progress = shared.change.progress.subscribe();
         if self
             .snapshot
             .as_ref()
@@ -84,8 +86,10 @@ impl Watcher {
                 .map(|(pool, record)| (pool.clone(), !record.cold)),
         );
         // Members resize warm unless an operator says otherwise. A new or paused one can miss a whole resize.
-        for view in config.pools.iter().filter(|_| shared.settings.member.is_some()) {
-            warm.entry(view.pool.name.clone()).or_insert(true);
+        if shared.settings.member.is_some() {
+            for view in &config.pools {
+                warm.entry(view.pool.name.clone()).or_insert(true);
+            }
         }
         (config, events, warm)
     }
@@ -154,9 +158,9 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
         (name.clone(), server)
     };
     let coordinator = shared.role.as_ref().and_then(|role| role.coordinator());
-    let coordinator = coordinator.map(|it| match it.name.rsplit_once(':') {
+    let coordinator = coordinator.map(|coordinator| match coordinator.name.rsplit_once(':') {
         Some((machine, _port)) if shared.settings.member.is_some() => machine.to_owned(),
-        _ => it.name,
+        _ => coordinator.name,
     });
     Snapshot {
         coordinator,

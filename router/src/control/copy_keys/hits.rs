@@ -48,7 +48,8 @@ impl AllHits {
             return self.sum;
         }
         let view = shared.cluster.as_ref().map(|cluster| cluster.view.lock().clone());
-        let (view, own) = (view.unwrap_or_default(), &shared.control_settings.id);
+        let view = view.unwrap_or_default();
+        let own = &shared.control_settings.id;
         let others = view.routers.iter().filter(|(process, _)| *process != own);
         let others = others.filter_map(|(process, seen)| Some((process, seen.record.addresses.admin?)));
         let answers = others.take(ASKED_MAX).map(async |(process, address)| {

@@ -115,14 +115,12 @@ impl NewOwner {
 
     /// Drops items that would evict more recently used ones from a full server.
     pub(super) async fn would_keep(&mut self, mut items: Vec<Listed>) -> io::Result<Vec<Listed>> {
-        let (now, every) = (
-            clock::now(),
-            if self.disk.is_some() {
-                DISK_LOOK
-            } else {
-                EVICTIONS_LOOK
-            },
-        );
+        let now = clock::now();
+        let every = if self.disk.is_some() {
+            DISK_LOOK
+        } else {
+            EVICTIONS_LOOK
+        };
         if self.looked.is_none_or(|looked| now >= looked + every) {
             self.look().await?;
             if self.look_at_disk().await? {
@@ -139,9 +137,11 @@ impl NewOwner {
             let mut evicted = evictions.and_then(|evictions| evictions.idle);
             if self.is_node && item.is_in_use() && evicted.is_some() {
                 // An item with further turns outlasts those that the server evicts now.
-                evicted = self
-                    .idle_eviction_seconds
-                    .filter(|_| item.turns.unwrap_or(0) == 0);
+                evicted = if item.turns.unwrap_or(0) == 0 {
+                    self.idle_eviction_seconds
+                } else {
+                    None
+                };
             }
             item.idle
                 .zip(evicted)
@@ -185,7 +185,11 @@ impl NewOwner {
             .map(|class| {
                 let count = number(class, "evicted").unwrap_or(0);
                 let before = self.evictions.get(&class).map_or(count, |before| before.count);
-                let idle = number(class, "evicted_time").filter(|_| count > before);
+                let idle = if count > before {
+                    number(class, "evicted_time")
+                } else {
+                    None
+                };
                 (class, Evictions { count, idle })
             })
             .collect();

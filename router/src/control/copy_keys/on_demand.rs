@@ -91,7 +91,11 @@ impl OnDemand {
         let is_small = is_enough(&self.readings[0]) && recent.old_share() <= Some(SHARE_MAX);
         let has_declined = recent.old * DECLINE <= hits.since(self.first.1).old || lasted >= DECLINE_TIMEOUT;
         let idle = (now - self.last_old_hit).div_duration_f64(IDLE);
-        let by_share = recent.old_share().filter(|_| recent.all() >= HITS_MIN);
+        let by_share = if recent.all() >= HITS_MIN {
+            recent.old_share()
+        } else {
+            None
+        };
         Verdict {
             recent,
             done: by_share.map_or(0.0, |share| 1.0 - share).max(idle).min(1.0),
@@ -106,11 +110,13 @@ mod tests {
 
     /// The second in which a change ends, if `traffic` gives the hits at the old and the new servers in each second.
     fn end(traffic: fn(u64) -> (u64, u64)) -> Option<u64> {
-        let (began, mut hits) = (servers::clock::now(), Hits { old: 77, new: 5 });
+        let began = servers::clock::now();
+        let mut hits = Hits { old: 77, new: 5 };
         let mut on_demand = OnDemand::new(hits, began);
         (1..20_000).find(|second| {
             let (old, new) = traffic(*second);
-            (hits.old, hits.new) = (hits.old + old, hits.new + new);
+            hits.old += old;
+            hits.new += new;
             assert!(on_demand.readings.len() <= READINGS_MAX);
             let verdict = on_demand.on_reading(hits, began + Duration::from_secs(*second));
             verdict.is_over

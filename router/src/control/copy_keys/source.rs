@@ -250,7 +250,8 @@ impl Source {
     async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
         let connect = self.shared.invalidations.connect(&self.server, None);
         let mut from = connect.await.or(Err(Missed::Closed))?;
-        let (moves, mut needed) = (self.moves(), BTreeMap::<_, Vec<_>>::new());
+        let moves = self.moves();
+        let mut needed = BTreeMap::<_, Vec<_>>::new();
         for key in keys {
             for target in moves.targets_of(key) {
                 needed.entry(target).or_default().push(Listed {
@@ -283,7 +284,8 @@ impl Source {
                 ends_at.get_or_insert_with(|| clock::now() + CONTESTED_MAX);
             }
             if !items.is_empty() {
-                let (server, keys) = (&self.targets[target].0.name, items.len());
+                let server = &self.targets[target].0.name;
+                let keys = items.len();
                 info!(
                     server,
                     keys, "keys that are written all the time get their replicas from these writes"
@@ -313,13 +315,16 @@ impl Source {
         };
         let is_exact = stats.contains_key("contents_id");
         let mut seen = (!is_exact).then(|| Seen::for_items(self.copying.items()));
-        let (mut copied, mut lists, mut is_first) = (0, 0, true);
+        let mut copied = 0;
+        let mut lists = 0;
+        let mut is_first = true;
         loop {
             // An abandoned placeholder on the new server makes its key look already copied, so
             // another pass is needed after it expires.
             let has_placeholders = !self.moving.placeholders_are_over();
             let mut pass = self.copy_list(&moves, lanes, seen.as_mut(), is_first).await?;
-            (copied, lists) = (copied + pass.copied, lists + 1);
+            copied += pass.copied;
+            lists += 1;
             // Any of the copies may have been evicted, so the next pass offers all keys again.
             pass.overrun.take_if(|_| pass.copied <= copied / OVERRUN_SHARE);
             let is_last = pass.failure.is_some() || pass.are_refused || self.copying.is_stopped();
@@ -399,7 +404,8 @@ impl Source {
         };
         for pass in join_all(pass.collect()).await {
             let pass = pass?;
-            (all.new, all.copied) = (all.new + pass.new, all.copied + pass.copied);
+            all.new += pass.new;
+            all.copied += pass.copied;
             all.failure = all.failure.or(pass.failure);
             all.are_refused |= pass.are_refused;
             all.overrun = all.overrun.or(pass.overrun);
@@ -423,7 +429,8 @@ impl Source {
                 list => return Ok((list?, 0)),
             }
         }
-        let (mut list, mut lines) = (KeyList::begin(connection).await?, 0_u64);
+        let mut list = KeyList::begin(connection).await?;
+        let mut lines = 0_u64;
         let is_wanted = |line: &[u8]| {
             let is_wanted = listed_key(line).is_some_and(|key| !moves.targets_of(&key).is_empty());
             self.copying.examined.fetch_add(u64::from(!is_wanted), Relaxed);
@@ -440,7 +447,9 @@ impl Source {
 
     /// Copies batches, one after the other, until the list ends. `lanes` such tasks share the list.
     async fn run_lane(&self, list: &Mutex<List<'_>>, moves: &Moves, lanes: usize) -> io::Result<Pass> {
-        let (mut from, mut all, copier) = (None, Pass::default(), self.batches());
+        let mut from = None;
+        let mut all = Pass::default();
+        let copier = self.batches();
         let mut to: BTreeMap<usize, Option<NewOwner>> = BTreeMap::new();
         loop {
             let batches = self.next_batches(&mut *list.lock().await, moves).await?;
@@ -459,7 +468,9 @@ impl Source {
                 None => from.insert(self.shared.invalidations.connect(&self.server, None).await?),
             };
             for (target, (items, _)) in batches {
-                let (count, server, began) = (items.len(), &self.targets[target].0, clock::now());
+                let count = items.len();
+                let server = &self.targets[target].0;
+                let began = clock::now();
                 all.new += count;
                 if self.shared.invalidations.is_held(server) {
                     // The cleaning would delete the copies too.
@@ -546,7 +557,9 @@ impl Source {
         // With a low rate, about ten small batches a second avoid bursts.
         let rate = self.shared.settings.warm_rate;
         let sorted_max = rate.map_or(SORTED_MAX, |rate| SORTED_MAX.min((rate / 10).max(1) as usize));
-        let (mut batches, mut sorted, mut is_full) = (BTreeMap::<_, (Vec<_>, u64)>::new(), 0, false);
+        let mut batches = BTreeMap::<_, (Vec<_>, u64)>::new();
+        let mut sorted = 0;
+        let mut is_full = false;
         while !self.copying.is_stopped() && !is_full && sorted < sorted_max {
             let Some(line) = list.list.next().await? else {
                 break;

@@ -62,7 +62,8 @@ pub(super) async fn await_reads(shared: &Shared, all_hits: &Mutex<AllHits>, copy
     *copying.on_demand.lock() = Some(Default::default());
     let follow = async {
         let first = read().await;
-        let (mut on_demand, mut last) = (OnDemand::new(first, clock::now()), first);
+        let mut on_demand = OnDemand::new(first, clock::now());
+        let mut last = first;
         loop {
             sleep(TICK).await;
             let hits = read().await;

@@ -31,7 +31,10 @@ impl Driver {
         // updates it.
         if !matches!(command, Command::Latest(_)) {
             let progress = &self.shared.change.progress;
-            progress.send_modify(|progress| (progress.is_waiting, progress.is_unapplied) = (true, true));
+            progress.send_modify(|progress| {
+                progress.is_waiting = true;
+                progress.is_unapplied = true;
+            });
         }
         match command {
             Command::Load(definition, file, lists, answer) => {
@@ -99,7 +102,8 @@ impl Driver {
         }
         config.log_ignored();
         self.own.source = fingerprint(definition.written());
-        (self.own.written, self.own.written_lists) = (written, definition.written_lists());
+        self.own.written = written;
+        self.own.written_lists = definition.written_lists();
         let before = self.set_own(config, layout);
         for (name, pool) in self.own.layout.pools.clone() {
             let earlier = before.pools.get(&name);
@@ -114,9 +118,8 @@ impl Driver {
             if is_edited || self.deployment.configuration_is_desired_state {
                 let edit = earlier.map(|earlier| (edition(earlier), edition(&pool)));
                 let mut pool = self.as_cluster_spells(pool, &self.own.config);
-                if let Some((_, spread)) = self
-                    .latest(&name)
-                    .filter(|_| !self.deployment.configuration_is_desired_state)
+                if let Some((_, spread)) = self.latest(&name)
+                    && !self.deployment.configuration_is_desired_state
                 {
                     // In a cluster, keep the pool's current number of replicas per key. That number changes
                     // only once all routers are configured with the new one.
@@ -124,7 +127,11 @@ impl Driver {
                 }
                 self.note_settings(&name, &self.own.config.definition.clone());
                 let desired = DesiredState {
-                    edit: edit.filter(|_| !self.deployment.configuration_is_desired_state),
+                    edit: if self.deployment.configuration_is_desired_state {
+                        None
+                    } else {
+                        edit
+                    },
                     ..self.desired_state_of(&name, &pool, "file")
                 };
                 self.request(&name, desired);
@@ -152,9 +159,8 @@ impl Driver {
         for pool in self.own.config.pools.iter().map(|view| &view.pool.name) {
             let list = definition.servers(pool).filter(|list| list.is_discovered());
             // A router without a coordinator has the newest list in its own configuration.
-            if let Some((servers, spread)) = self
-                .latest(pool)
-                .filter(|_| !self.deployment.configuration_is_desired_state || list.is_some())
+            if let Some((servers, spread)) = self.latest(pool)
+                && (!self.deployment.configuration_is_desired_state || list.is_some())
             {
                 definition = definition.with_agreed(pool, &servers, &spread, &self.builder.settings);
             }
@@ -196,7 +202,8 @@ impl Driver {
         if !self.deployment.has_peers || pool.is_discovered {
             return pool;
         }
-        let (used, names) = (self.shared.config.load(), self.shared.names.table());
+        let used = self.shared.config.load();
+        let names = self.shared.names.table();
         for (old, new) in renames::still_resolving(&used, wanted, &names) {
             for server in pool.servers.iter_mut().filter(|server| server.address == new) {
                 warn!(
@@ -222,11 +229,8 @@ impl Driver {
             unix_ms: u64::try_from(clock::unix().as_millis()).unwrap_or(u64::MAX),
             ..DesiredState::nothing_but(pool.servers.clone(), cause)
         };
-        if let Some(record) = self
-            .seen
-            .followed
-            .get(name)
-            .filter(|_| !self.deployment.has_peers)
+        if let Some(record) = self.seen.followed.get(name)
+            && !self.deployment.has_peers
         {
             desired.renames = renames::between(&self.shared.config.load(), &self.own.config);
             let mut renamed = Placement::after(record);
@@ -240,7 +244,8 @@ impl Driver {
             if !desired.renames.is_empty() && self.builder.find(&self.base(), name, &renamed).is_none() {
                 // The address renames cannot be applied, so change servers without copying. The source and the
                 // destination of a copy would be the same server.
-                (desired.renames, desired.cold) = (Default::default(), true);
+                desired.renames = Default::default();
+                desired.cold = true;
             }
         }
         desired
@@ -292,14 +297,16 @@ impl Driver {
         if change.is_members
             && self
                 .open_request(name)
-                .is_some_and(|it| it.from != control::internal::MEMBER)
+                .is_some_and(|request| request.from != control::internal::MEMBER)
         {
             return Ok((name.clone(), None));
         }
         let mut definition = self.own.config.with_servers(name, change.list.clone())?;
-        let latest = self
-            .latest(name)
-            .filter(|_| !self.deployment.configuration_is_desired_state);
+        let latest = if self.deployment.configuration_is_desired_state {
+            None
+        } else {
+            self.latest(name)
+        };
         let keeps_servers = change.list.servers.is_empty();
         if keeps_servers {
             definition = self.own.config.definition.clone();
@@ -318,11 +325,11 @@ impl Driver {
         }
         let (config, layout) = self.check(&definition, None)?;
         self.expect_record(name, &layout)?;
-        let pool = layout
-            .pools
-            .get(name)
-            .filter(|_| self.layout.record_of(name) == Some(name))
-            .cloned();
+        let pool = if self.layout.record_of(name) == Some(name) {
+            layout.pools.get(name).cloned()
+        } else {
+            None
+        };
         if let Some(pool) = pool
             .as_ref()
             .filter(|pool| !self.deployment.configuration_is_desired_state && !pool.is_discovered)
@@ -433,7 +440,10 @@ impl Driver {
                 .pools
                 .get(&pool)
                 .is_some_and(|own| !own.is_discovered);
-            let (Some(hash), Some(spread), true) = (desired.hash, desired.spread, is_written) else {
+            if !is_written {
+                continue;
+            }
+            let (Some(hash), Some(spread)) = (desired.hash, desired.spread) else {
                 continue;
             };
             let placement = Placement {
@@ -496,13 +506,11 @@ impl Driver {
                 continue;
             }
             servers.retain(|server| server.name != name);
-            let own = self
-                .own
-                .layout
-                .pools
-                .get(&pool)
-                .filter(|_| self.deployment.configuration_is_desired_state)
-                .cloned();
+            let own = if self.deployment.configuration_is_desired_state {
+                self.own.layout.pools.get(&pool).cloned()
+            } else {
+                None
+            };
             let without = own.unwrap_or(Pool {
                 hash: record.hash.clone(),
                 servers,

@@ -21,14 +21,16 @@ impl Driver {
 
     /// Flushes the servers if it is time. Returns when to call this again.
     pub(super) fn end_delayed_flush(&mut self) -> Option<Instant> {
-        let (config, ledger) = (self.shared.config.load(), &self.shared.invalidations);
+        let config = self.shared.config.load();
+        let ledger = &self.shared.invalidations;
         let is_covered = |flush: FlushOrder| {
             let migrates_items = config.pools.len() > 1
                 || config.pools.iter().any(|view| view.replicas() > 1)
                 || self.builder.all_moving().next().is_some();
             !migrates_items && flush.state == Some((config.epoch, ledger.enqueued()))
         };
-        let (saved, mut pending) = (self.flush.due_unix(), self.shared.delayed_flush.order.lock());
+        let saved = self.flush.due_unix();
+        let mut pending = self.shared.delayed_flush.order.lock();
         let step = self.flush.poll(&mut pending, is_covered, clock::unix());
         self.file.is_unsaved |= self.flush.due_unix() != saved;
         match step {

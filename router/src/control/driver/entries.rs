@@ -35,10 +35,8 @@ impl Driver {
 
     /// Notes how `definition` writes the servers of a pool. If none has settings of its own, the record needs none.
     pub(super) fn note_settings(&mut self, pool: &str, definition: &Definition) {
-        let (written, own) = (
-            definition.settings(pool),
-            self.own.config.definition.settings(pool),
-        );
+        let written = definition.settings(pool);
+        let own = self.own.config.definition.settings(pool);
         let has_some = written
             .iter()
             .chain(&own)
@@ -73,7 +71,8 @@ impl Driver {
     /// Chooses between the `action` of the crate `control` and a write of the entries. Settings and machines come
     /// first, because a list must not be stored or followed without them.
     pub(super) fn with_entries(&mut self, action: Option<Action>) -> Option<Action> {
-        let (settings, unix_ms) = (&self.place.settings, self.seen.unix_ms);
+        let settings = &self.place.settings;
+        let unix_ms = self.seen.unix_ms;
         let mut known = self.seen.followed.iter();
         let is_behind = known.any(|(pool, own)| {
             self.view

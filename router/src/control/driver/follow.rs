@@ -98,7 +98,8 @@ impl Driver {
         // The record's first entry for a name has the machine that is in use already, which needs no switch.
         let has_other_machines = machines != self.builder.machines && self.is_stale;
         let before = self.seen.followed.clone();
-        let (stored, records) = (records.clone(), self.layout.adapted(records));
+        let stored = records.clone();
+        let records = self.layout.adapted(records);
         let routing =
             |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
         let config = self.shared.config.load_full();
@@ -154,7 +155,12 @@ impl Driver {
                 "this router has used other servers than the new coordinator: deleting values that may be stale"
             );
             let now = self.seen.followed[&pool].clone();
-            self.mark_all_but(&pool, before.get(&pool).filter(|_| stale == Stale::Moved), &now);
+            let moved_from = if stale == Stale::Moved {
+                before.get(&pool)
+            } else {
+                None
+            };
+            self.mark_all_but(&pool, moved_from, &now);
             self.hold_stale_keys();
         }
     }
@@ -196,7 +202,11 @@ impl Driver {
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
         let owners = was.map(|was| addresses(&was.new)).unwrap_or_default();
         for address in &addresses(&now.new) | &addresses(&now.old) {
-            let kept = ring.clone().filter(|_| owners.contains(&address));
+            let kept = if owners.contains(&address) {
+                ring.clone()
+            } else {
+                None
+            };
             let stale = StaleKeys::new(&address, vec![Share::Any], Vec::from_iter(kept.map(Share::Of)));
             self.moved.mark_misplaced(address, stale);
         }
@@ -267,7 +277,8 @@ impl Driver {
     /// Switches the workers to this router's own new routes, which have been waiting for other routers or for
     /// servers.
     pub(super) async fn switch_routes(&mut self) {
-        let (layout, records) = (self.own.layout.clone(), self.seen.followed.clone());
+        let layout = self.own.layout.clone();
+        let records = self.seen.followed.clone();
         // After a forced switch, other routers keep the former routes on purpose.
         let left =
             (!self.requests.switch().force && self.deployment.has_peers).then(|| self.layout.identity());
@@ -323,24 +334,27 @@ impl Driver {
             true => self.own.config.definition.clone(),
             false => self.base(),
         };
-        let (stored, records) = (records.clone(), layout.adapted(records));
+        let stored = records.clone();
+        let records = layout.adapted(records);
         let mut config = self.builder.build(&base, &layout, &records)?;
         if resolve(&self.shared, &config.queries).await {
             config = self.builder.build(&base, &layout, &records)?;
         }
         let config = Arc::new(config);
-        for (pool, record) in stored.iter().filter(|_| serves) {
-            // In a pool of such a kind, a server is asked for keys that it did not own.
-            let is_special = |records: &Records| {
-                records
-                    .get(pool)
-                    .is_some_and(|it| special_kind(&it.hash).is_some())
-            };
-            if special_kind(&record.hash).is_none()
-                && is_special(&records)
-                && !is_special(&self.seen.followed)
-            {
-                self.mark_unclean(&config, pool, record);
+        if serves {
+            for (pool, record) in stored.iter() {
+                // In a pool of such a kind, a server is asked for keys that it did not own.
+                let is_special = |records: &Records| {
+                    records
+                        .get(pool)
+                        .is_some_and(|record| special_kind(&record.hash).is_some())
+                };
+                if special_kind(&record.hash).is_none()
+                    && is_special(&records)
+                    && !is_special(&self.seen.followed)
+                {
+                    self.mark_unclean(&config, pool, record);
+                }
             }
         }
         self.take_note(serves, &config, layout, records);
@@ -364,7 +378,8 @@ impl Driver {
             self.found_own_records();
         }
         if serves {
-            let (is_listed, layout) = (self.deployment.records_list_clean_ups, &self.layout);
+            let is_listed = self.deployment.records_list_clean_ups;
+            let layout = &self.layout;
             let is_recorded = |pool: &str| {
                 is_listed && layout.record_of(pool).is_some() && layout.kind_of(pool) != Some(SCATTERED)
             };
@@ -427,7 +442,11 @@ impl Driver {
             .find(&config.definition, pool, &Placement::after(record));
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
         for address in &record.unclean {
-            let owner = ring.clone().filter(|_| addresses(&record.new).contains(address));
+            let owner = if addresses(&record.new).contains(address) {
+                ring.clone()
+            } else {
+                None
+            };
             let keeps = Vec::from_iter(owner.map(Share::Of));
             self.moved
                 .mark_stale(StaleKeys::new(address, vec![Share::Any], keeps));
@@ -437,7 +456,8 @@ impl Driver {
     /// Creates a record for each pool that can have one, and drops the records of other pools. A router without a
     /// coordinator can do this without consulting the store.
     fn found_own_records(&mut self) {
-        let (records, settings) = (&mut self.seen.followed, &self.place.settings);
+        let records = &mut self.seen.followed;
+        let settings = &self.place.settings;
         records.retain(|pool, _| self.layout.pools.contains_key(pool));
         for (name, pool) in &self.layout.pools {
             records
@@ -509,13 +529,17 @@ impl Driver {
             .map(|(pool, record)| (pool.clone(), record.ring.clone()))
             .collect();
         let epochs = rings.iter().map(|(pool, ring)| (pool.clone(), ring.epoch));
-        let pools = self.layout.shape.0.iter().filter(|_| self.serving.has_records());
-        let kinds = pools.map(|(pool, shape)| (pool.clone(), shape.kind.clone()));
+        let mut kinds = BTreeMap::new();
+        if self.serving.has_records() {
+            for (pool, shape) in &self.layout.shape.0 {
+                kinds.insert(pool.clone(), shape.kind.clone());
+            }
+        }
         let mut abandoned = self.seen.routes.abandoned.clone();
         abandoned.retain(|left| self.serving.has_records() && *left != self.layout.identity());
         self.shared.invalidations.set_in_force(InForce {
             epochs: epochs.collect(),
-            kinds: kinds.collect(),
+            kinds,
             abandoned,
         });
         *cluster.rings.lock() = rings;
@@ -554,15 +578,13 @@ impl Driver {
     /// Resets service discovery's current server list to the one that the cluster uses, whatever this router
     /// has discovered itself.
     fn hold_discovered(&self) {
-        let records = self
-            .seen
-            .followed
-            .iter()
-            .filter(|_| !self.deployment.configuration_is_desired_state);
-        for (pool, record) in records.filter(|(_, record)| record.phase == Phase::Steady) {
-            if let Some(source) = self
-                .source_of(pool)
-                .filter(|_| self.layout.record_of(pool).is_some())
+        if self.deployment.configuration_is_desired_state {
+            return;
+        }
+        for (pool, record) in &self.seen.followed {
+            if record.phase == Phase::Steady
+                && let Some(source) = self.source_of(pool)
+                && self.layout.record_of(pool).is_some()
             {
                 self.hold_list(source, record);
             }
@@ -593,7 +615,8 @@ impl Driver {
     /// Compares the key placement of the router's own configuration with that of `used`, and records the
     /// difference as a proposed change for the crate `control`.
     pub(super) fn update_offer(&mut self, used: &Config) {
-        let (own, deployment) = (&self.own.layout, self.deployment);
+        let own = &self.own.layout;
+        let deployment = self.deployment;
         let pools = self
             .layout
             .shape
@@ -601,12 +624,16 @@ impl Driver {
             .keys()
             .filter(|pool| self.layout.record_of(pool) == Some(pool));
         let pools = pools.filter_map(|pool| {
-            let configured = (own.pools.get(pool))
-                .filter(|_| own.kind_of(pool) == self.layout.kind_of(pool))
-                .or(self.layout.pools.get(pool));
+            let configured = match own.pools.get(pool) {
+                Some(configured) if own.kind_of(pool) == self.layout.kind_of(pool) => Some(configured),
+                _ => self.layout.pools.get(pool),
+            };
             // A router whose own list is empty serves by the cluster's. As leader it must migrate and refill that pool.
             let adopted = || {
-                let record = self.seen.followed.get(pool).filter(|_| deployment.has_peers)?;
+                if !deployment.has_peers {
+                    return None;
+                }
+                let record = self.seen.followed.get(pool)?;
                 Some(Pool {
                     hash: record.hash.clone(),
                     servers: record.new.clone(),
@@ -625,7 +652,7 @@ impl Driver {
         self.seen.routes.shape.clone_from(&in_use.shape);
         self.seen.routes.handles.clone_from(&in_use.handles);
         let differs = !own.places_like(&self.layout) && self.serving.has_records();
-        self.seen.routes.offered_handles = own.handles.clone().filter(|_| differs);
+        self.seen.routes.offered_handles = if differs { own.handles.clone() } else { None };
         self.seen.routes.offers = differs.then(|| own.shape.fingerprint());
         let moves = self.own.config.pools.iter().filter_map(|view| {
             let pool = view.pool.name.clone();
@@ -723,12 +750,10 @@ impl Driver {
         let is_news = std::mem::take(&mut self.file.is_unsaved)
             || self.file.error.is_some()
             || published != self.file.list;
-        let Some(directory) = self
-            .place
-            .directory
-            .as_ref()
-            .filter(|_| is_news && self.serving.has_records())
-        else {
+        if !is_news || !self.serving.has_records() {
+            return;
+        }
+        let Some(directory) = &self.place.directory else {
             return;
         };
         // A coordinator keeps the requests that it has got. A router without one keeps all.
@@ -761,12 +786,19 @@ impl Driver {
             .iter()
             .map(|earlier| earlier.to_json())
             .collect();
-        let record = Some(record).filter(|_| !host::without(host::Rule::RestartContinues));
+        let record = if host::without(host::Rule::RestartContinues) {
+            None
+        } else {
+            Some(record)
+        };
         let saved = Saved::new(configurations, published.clone(), record);
         let written = saved.write(&self.place.disk, directory).await;
-        if let (Err(error), false) = (&written, self.file.error.is_some()) {
+        if let Err(error) = &written
+            && self.file.error.is_none()
+        {
             warn!(folder = %directory.display(), %error, "cannot save the list of servers that are in use: no resize begins until this is repaired");
         }
-        (self.file.error, self.file.list) = (written.err().map(|error| error.to_string()), published);
+        self.file.error = written.err().map(|error| error.to_string());
+        self.file.list = published;
     }
 }

@@ -64,7 +64,7 @@ impl Driver {
                 // The server is not read until it is empty, so nothing has to wait for the result.
                 Effect::Empty(address) => drop(
                     self.server_in_use(&address)
-                        .map(|it| ledger.record(&it, Scope::All)),
+                        .map(|server| ledger.record(&server, Scope::All)),
                 ),
                 Effect::PassLateWrites { from, to } => {
                     ledger.share_late_writes(&Address::written(&from), &Address::written(&to));
@@ -72,7 +72,8 @@ impl Driver {
                 Effect::EndJobs => self.run_jobs(&Decision::default()),
                 Effect::Rebuild => {
                     self.builder.machines = Arc::clone(self.hosts.in_use.machines());
-                    (self.file.is_unsaved, self.is_confirming) = (true, true);
+                    self.file.is_unsaved = true;
+                    self.is_confirming = true;
                     self.names_changed();
                     // The machine of a leaving server is not part of the configuration.
                     self.is_stale |= self.builder.all_moving().next().is_some();
@@ -84,7 +85,8 @@ impl Driver {
     /// Fails if `server` would join a pool at the machine of another server that stays in it. Their names may have
     /// swapped, and the other one has not switched yet.
     pub(super) fn expect_own_machine(&self, pool: &str, server: &Server) -> Result<(), String> {
-        let (address, config) = (server.address.to_string(), self.shared.config.load());
+        let address = server.address.to_string();
+        let config = self.shared.config.load();
         let wanted = self
             .open_request(pool)
             .map(|desired| addresses(&desired.servers))
@@ -127,7 +129,8 @@ impl Driver {
                 self.request(&pool, desired);
             }
         }
-        let (config, used) = (self.shared.config.load_full(), &self.builder.machines);
+        let config = self.shared.config.load_full();
+        let used = &self.builder.machines;
         let replies = config.servers().filter_map(|(_, server)| {
             let address = server.address.to_string();
             let replies = || self.shared.registry.seen(&server.name).replies;
@@ -177,7 +180,7 @@ impl Driver {
         self.decide(|hosts, facts| hosts.inquiry.raise(facts, &hosts.in_use, now));
         let in_question = self.hosts.inquiry.addresses();
         let servers = in_question
-            .filter_map(|it| Some((it.clone(), self.server_in_use(it)?)))
+            .filter_map(|address| Some((address.clone(), self.server_in_use(address)?)))
             .collect();
         let (comparisons, replacements) =
             self.decide(|hosts, facts| hosts.inquiry.answer(facts, &hosts.in_use, &servers, now));
@@ -190,7 +193,8 @@ impl Driver {
         }
         for NewAddresses { pool, new, empties } in replacements {
             let mut desired = self.desired_addresses(&pool, &new);
-            (desired.force, desired.leaving) = (empties, new.keys().cloned().collect());
+            desired.force = empties;
+            desired.leaving = new.keys().cloned().collect();
             info!(
                 pool,
                 ?new,
@@ -210,7 +214,9 @@ impl Driver {
             if let Some(server) = self.server_in_use(address).filter(has_them)
                 && self.hosts.inquiry.several.begins_probe(address, ips, now)
             {
-                let (shared, address, ips) = (Arc::clone(&self.shared), address.clone(), ips.clone());
+                let shared = Arc::clone(&self.shared);
+                let address = address.clone();
+                let ips = ips.clone();
                 let probe = async move { (address, ips, one_machine(&shared, &server).await) };
                 self.tasks.narrowings.spawn_local(host::ordered(probe));
             }

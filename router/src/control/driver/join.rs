@@ -11,7 +11,8 @@ use crate::control::other_routers::OtherRouters;
 impl Driver {
     /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
     pub(super) fn join(&mut self) -> Result<(), ChangeError> {
-        let (view, peers) = (Arc::clone(&self.view), self.peers.clone());
+        let view = Arc::clone(&self.view);
+        let peers = self.peers.clone();
         let others = OtherRouters::new(&view, &peers);
         if self.serving.was_unlisted() || self.seen.is_joining() {
             let identity = self.layout.identity();

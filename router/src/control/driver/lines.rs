@@ -33,7 +33,9 @@ impl Driver {
 
     /// Gives the records in use to a router that takes the role.
     pub(super) fn offer_records(&self) {
-        if let Some(role) = self.shared.role.as_ref().filter(|_| self.serving.has_records()) {
+        if let Some(role) = &self.shared.role
+            && self.serving.has_records()
+        {
             role.note_followed(self.seen.followed.clone(), self.lines.followed.clone());
         }
     }
@@ -41,7 +43,7 @@ impl Driver {
     /// The pools whose records `before` were of another line than the present ones, each with the keys that may be stale.
     pub(super) fn stale_after_takeover(&self, before: &Records) -> Vec<(String, Stale)> {
         let origins =
-            [&self.lines.followed, &self.lines.stored].map(|line| line.as_ref().map(|it| &it.origin));
+            [&self.lines.followed, &self.lines.stored].map(|line| line.as_ref().map(|line| &line.origin));
         let served = match origins {
             _ if !self.has_served || self.was_idle_clone() => Served::Never,
             [Some(former), now] if Some(former) != now => Served::InClusterOf(former.unix_ms),
@@ -51,9 +53,10 @@ impl Driver {
             let stale = stale_keys(was, self.seen.followed.get(pool)?, served)?;
             Some((pool.clone(), stale))
         });
-        pools
-            .filter(|_| !host::without("LosingLinesAreCleaned"))
-            .collect()
+        if host::without("LosingLinesAreCleaned") {
+            return Vec::new();
+        }
+        pools.collect()
     }
 
     /// Whether this router has had a line of its own, in which no client has written. The others have then missed nothing.
@@ -70,10 +73,17 @@ impl Driver {
     /// Tells the role where a router without a coordinator can look for its cluster. Discovery may have found other
     /// servers than the records have.
     pub(super) fn offer_servers(&self) {
-        if let Some(role) = self.shared.role.as_ref().filter(|_| !self.serving.is_reachable()) {
+        if let Some(role) = &self.shared.role
+            && !self.serving.is_reachable()
+        {
             let in_use = self.shared.config.load();
             let of = |config: &Config| {
-                Vec::from_iter(config.servers().take(ADDRESSES_MAX).map(|(_, it)| Arc::clone(it)))
+                Vec::from_iter(
+                    config
+                        .servers()
+                        .take(ADDRESSES_MAX)
+                        .map(|(_, server)| Arc::clone(server)),
+                )
             };
             role.note_possible_servers([of(&in_use), of(&self.own.config)].concat());
         }
@@ -89,7 +99,8 @@ impl Driver {
         if !self.serving.is_reachable() || !is_listed || is_resting {
             return;
         }
-        let (settings, ledger) = (&self.place.settings, &self.shared.invalidations);
+        let settings = &self.place.settings;
+        let ledger = &self.shared.invalidations;
         let found = (self.predecessors).look(settings, &self.view, &self.peers.out_of_touch, clock::now());
         for former in found.succeeds {
             info!(

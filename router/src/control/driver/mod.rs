@@ -80,14 +80,17 @@ impl Driver {
         mut ended: watch::Receiver<bool>,
     ) {
         self.workers = workers;
-        let (store, settings) = (Arc::clone(&self.place.store), self.place.settings.clone());
+        let store = Arc::clone(&self.place.store);
+        let settings = self.place.settings.clone();
         let (requests, requested) = mpsc::unbounded_channel();
         let (reads_all, reads) = watch::channel(false);
         let (reporter, mut reports) = mpsc::channel(1);
         let link = Link::new(Arc::clone(&store), settings.prefix.clone(), settings.id.clone());
-        let (entries, ledger) = (link.entries(), Arc::clone(&self.shared.invalidations));
+        let entries = link.entries();
+        let ledger = Arc::clone(&self.shared.invalidations);
         let link = host::spawn(run_link(link, requested, reads, reporter));
-        let (mut names, mut peers) = (self.shared.names.changes(), self.shared.invalidations.peers());
+        let mut names = self.shared.names.changes();
+        let mut peers = self.shared.invalidations.peers();
         let cluster = self.shared.cluster.clone().unwrap_or_default();
         let shared = Arc::clone(&self.shared);
         let mut reach = shared.reach.subscribe();
@@ -136,7 +139,7 @@ impl Driver {
                 while reports
                     .recv()
                     .await
-                    .is_some_and(|it: LinedReport| it.report.wrote.is_none())
+                    .is_some_and(|lined: LinedReport| lined.report.wrote.is_none())
                 {}
             };
             let _ = timeout(LEAVE_MAX, ends).await;
@@ -166,7 +169,11 @@ impl Driver {
         self.offer_servers();
         let now = clock::now();
         let view = Arc::clone(&self.view);
-        let has_returned = |id: &str| view.routers.get(id).is_some_and(|it| view.is_alive(&it.record));
+        let has_returned = |id: &str| {
+            view.routers
+                .get(id)
+                .is_some_and(|router| view.is_alive(&router.record))
+        };
         for id in self.shared.invalidations.given_up(has_returned) {
             self.timers.give_up(&id, now);
         }
@@ -270,7 +277,15 @@ impl Driver {
 
     fn learn(&mut self, LinedReport { report, line }: LinedReport) {
         let Report { session, view, wrote } = report;
-        match wrote.and_then(|is_made| self.written.take().filter(|_| is_made)) {
+        let made = match wrote {
+            Some(true) => self.written.take(),
+            Some(false) => {
+                self.written = None;
+                None
+            }
+            None => None,
+        };
+        match made {
             Some(Written::DesiredState(pool, desired)) if self.seen.wants.get(&pool) == Some(&*desired) => {
                 self.seen.wants.remove(&pool);
                 self.file.is_unsaved = true;
@@ -305,7 +320,8 @@ impl Driver {
             || !view.routers.contains_key(&self.place.settings.id)
             || view.revision < self.seen.heard;
         if is_forgotten {
-            (self.seen.heard, self.seen.confirmed) = (0, 0);
+            self.seen.heard = 0;
+            self.seen.confirmed = 0;
             self.serving.on(Event::Unlisted, clock::now());
         }
         // A backup can be new enough for this router, and lack one that has joined since.

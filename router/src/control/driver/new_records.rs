@@ -19,7 +19,8 @@ impl Driver {
 
     /// Names the routers of an older build, if the waiting switch would only give pools their records.
     pub(super) fn why_upgrade_waits(&self) -> Option<String> {
-        let (own, used) = (&self.own.layout, &self.layout);
+        let own = &self.own.layout;
+        let used = &self.layout;
         let differing = used
             .shape
             .0
@@ -49,7 +50,8 @@ impl Driver {
     /// The write that gives such a pool the list in use, if the store still has a record from an earlier time. The
     /// switch would otherwise bring back servers that have missed writes since.
     pub(super) fn renew_earlier_record(&self) -> Option<Action> {
-        let (view, settings) = (&self.view, &self.place.settings);
+        let view = &self.view;
+        let settings = &self.place.settings;
         if !self.deployment.has_peers || self.seen.offer.is_none() || view.leader() != Some(&settings.id) {
             return None;
         }
@@ -62,10 +64,10 @@ impl Driver {
         };
         let mut pools = self.own.layout.pools.iter();
         pools.find_map(|(name, pool)| {
-            let earlier = view
-                .rings
-                .get(name)
-                .filter(|_| !pool.is_discovered && is_unused(name))?;
+            if pool.is_discovered || !is_unused(name) {
+                return None;
+            }
+            let earlier = view.rings.get(name)?;
             let listed = self.layout.shape.0.get(name).map(|shape| &shape.servers);
             let servers = listed
                 .filter(|listed| !listed.is_empty())

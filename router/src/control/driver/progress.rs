@@ -99,10 +99,10 @@ impl Driver {
         let progress = Progress {
             epoch: self.shared.config.load().epoch,
             phase,
-            since: before
-                .since
-                .filter(|_| before.phase == phase)
-                .or_else(|| Some(clock::now())),
+            since: match before.since {
+                Some(since) if before.phase == phase => Some(since),
+                _ => Some(clock::now()),
+            },
             pools: changing
                 .map(|(pool, record)| (pool.clone(), record.ring.clone()))
                 .collect(),

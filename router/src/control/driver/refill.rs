@@ -103,7 +103,8 @@ impl Driver {
         let Copies { wanted, full } = Copies::of(record, |server| !is_behind(server));
         let filling = record.new.iter().filter(is_filling);
         let known_full = record.contents.iter().filter(|(_, known)| known.is_full);
-        let (mut unlisted, mut refusing) = (Vec::new(), Vec::new());
+        let mut unlisted = Vec::new();
+        let mut refusing = Vec::new();
         for (job, (outcome, _)) in &self.seen.outcomes {
             match (job, outcome) {
                 (Job::Fill { pool: of, source, .. }, Outcome::Refused(_)) if of == pool => {

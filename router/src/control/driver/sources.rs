@@ -60,10 +60,8 @@ impl Driver {
 
     /// Adopts the server lists from DNS and other discovery sources once they have stopped changing.
     pub(super) fn adopt_discovered(&mut self) {
-        let (unlisted, refusing) = (
-            self.shared.names.unlisted(),
-            self.tasks.refusal_check.try_join_next(),
-        );
+        let unlisted = self.shared.names.unlisted();
+        let refusing = self.tasks.refusal_check.try_join_next();
         self.sources
             .on_check(&unlisted, refusing.and_then(Result::ok), clock::now());
         self.check_unlisted(&unlisted);
@@ -109,7 +107,8 @@ impl Driver {
         if !self.serving.has_records() {
             return;
         }
-        let (config, before) = (self.shared.config.load_full(), self.shared.ejected.load_full());
+        let config = self.shared.config.load_full();
+        let before = self.shared.ejected.load_full();
         let mut pools = BTreeSet::new();
         for (pool, settings) in config
             .pools

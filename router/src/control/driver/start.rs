@@ -44,11 +44,11 @@ impl Driver {
         let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
         let is_edited = (saved.record.as_ref()).is_some_and(|record| record.source != driver.own.source);
         if let Some(record) = &saved.record {
-            let last = driver
-                .builder
-                .earlier
-                .last()
-                .filter(|_| is_edited || driver.deployment.has_peers);
+            let last = if is_edited || driver.deployment.has_peers {
+                driver.builder.earlier.last()
+            } else {
+                None
+            };
             let last = last.and_then(|last| driver.checked(last));
             let last = last.as_ref().or((!is_edited).then_some(&driver.own.config));
             driver.history = RouteHistory::restored(record.bypassed.clone(), last);
@@ -185,7 +185,8 @@ impl Driver {
         // Server lists set through the admin API stay in force until the list in the configuration file or on the
         // command line changes.
         let is_same_source = record.source == self.own.source;
-        let (own, in_force) = (&self.own.config.definition, Definition::from(record.own));
+        let own = &self.own.config.definition;
+        let in_force = Definition::from(record.own);
         let kept = match is_same_source {
             true => (in_force.written() != own.written()).then_some(in_force),
             false if deployment.configuration_is_desired_state => {
@@ -205,7 +206,8 @@ impl Driver {
             self.own.config = config;
             self.layout = self.own.layout.clone();
         }
-        (self.moved, self.seen.followed) = (MovedKeys::new(record.clean_ups), record.pools);
+        self.moved = MovedKeys::new(record.clean_ups);
+        self.seen.followed = record.pools;
         self.lines.followed = record.line;
         self.set_has_records(true);
         if host::without(host::Rule::RestartRemembersEjections) {
@@ -245,7 +247,8 @@ impl Driver {
             let Some(own) = self.own.layout.pools.get(&pool) else {
                 continue;
             };
-            let (before, after) = (Placement::before(&saved), Placement::after(&saved));
+            let before = Placement::before(&saved);
+            let after = Placement::after(&saved);
             // Do not resume with saved servers that discovery no longer returns, because other programs may
             // use their addresses by now.
             let continues = after == Placement::wanted(own) || !own.is_discovered;
@@ -253,10 +256,9 @@ impl Driver {
             // Resume the saved record only if its server lists still apply. Otherwise the configured list is
             // used at once, and the keys that move are marked as possibly stale.
             if continues && is_known(&after) && (saved.phase == Phase::Steady || is_known(&before)) {
-                let desired = record.wants.get(&pool).filter(|_| is_same_source);
-                self.seen
-                    .wants
-                    .extend(desired.map(|desired| (pool.clone(), desired.clone())));
+                if is_same_source && let Some(desired) = record.wants.get(&pool) {
+                    self.seen.wants.insert(pool.clone(), desired.clone());
+                }
                 self.seen.followed.insert(pool, saved);
             }
         }
@@ -264,7 +266,8 @@ impl Driver {
 
     /// Goes on with the saved servers of each pool whose source of discovery has not answered.
     fn keep_unanswered_lists(&mut self) {
-        let (known, mut has_held) = (self.shared.names.table(), false);
+        let known = self.shared.names.table();
+        let mut has_held = false;
         for (pool, record) in &self.seen.followed {
             let is_unanswered = |source: &Source| !known.knows(&Query::Members(source.clone()));
             if let Some(source) = self.source_of(pool).filter(is_unanswered) {
@@ -310,7 +313,8 @@ impl Driver {
     }
 
     fn first_configuration(&mut self) -> Result<Config, ChangeError> {
-        let (base, shared) = (self.base(), Arc::clone(&self.shared));
+        let base = self.base();
+        let shared = Arc::clone(&self.shared);
         let mut config = self.builder.build(&base, &self.layout, &self.seen.followed)?;
         if !config
             .queries

@@ -191,12 +191,10 @@ impl Driver {
     /// routes is waiting.
     pub(super) fn base(&self) -> Definition {
         let has_offer = !self.layout.places_like(&self.own.layout);
-        let earlier = self
-            .builder
-            .earlier
-            .last()
-            .filter(|_| has_offer && self.serving.has_records());
-        earlier.unwrap_or(&self.own.config.definition).clone()
+        match self.builder.earlier.last() {
+            Some(earlier) if has_offer && self.serving.has_records() => earlier.clone(),
+            _ => self.own.config.definition.clone(),
+        }
     }
 
     pub(super) fn other_routers(&self) -> OtherRouters<'_> {
@@ -278,7 +276,9 @@ pub(in crate::control) fn report_failure(shared: &Shared, error: &ChangeError) {
 
 /// Records that the configuration file was accepted.
 pub(super) fn report_success(shared: &Shared) {
-    let (mut status, now) = (shared.status.lock(), clock::unix().as_secs());
-    (status.last_attempt_unix, status.last_success_unix) = (now, now);
+    let mut status = shared.status.lock();
+    let now = clock::unix().as_secs();
+    status.last_attempt_unix = now;
+    status.last_success_unix = now;
     status.last_error = None;
 }

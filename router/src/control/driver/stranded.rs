@@ -31,7 +31,8 @@ fn way_of(root: &Handle, key: &[u8]) -> (BTreeSet<Place>, Explanation) {
 
 /// Notes the pending deletes while the router is cut off, and places them anew when it serves again.
 pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, is_cut_off: bool) {
-    let (ledger, config) = (&shared.invalidations, shared.config.load_full());
+    let ledger = &shared.invalidations;
+    let config = shared.config.load_full();
     if is_cut_off {
         let Stranded { places, .. } = noted.get_or_insert_with(|| Stranded {
             config,

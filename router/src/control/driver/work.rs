@@ -50,7 +50,10 @@ impl Driver {
         self.seen.met.extend(self.moved.clean_ups().met());
         self.seen.doubted.clear();
         let view = Arc::clone(&self.view);
-        for (pool, desired) in view.wants.iter().filter(|_| !self.moved.clean_ups().is_empty()) {
+        if self.moved.clean_ups().is_empty() {
+            return;
+        }
+        for (pool, desired) in &view.wants {
             let Some(record) = view
                 .rings
                 .get(pool)
@@ -141,12 +144,11 @@ impl Driver {
                     .open_request(pool)
                     .is_none_or(|desired| !desired.cold && !control::differs(desired, record))
         };
-        let stuck = self
-            .seen
-            .followed
-            .iter()
-            .filter(|_| !self.deployment.has_peers)
-            .find(is_stuck);
+        let stuck = if self.deployment.has_peers {
+            None
+        } else {
+            self.seen.followed.iter().find(is_stuck)
+        };
         if let Some((pool, record)) = stuck {
             let desired = DesiredState {
                 cold: true,
@@ -282,7 +284,8 @@ impl Driver {
     }
 
     fn work_for(&mut self, job: &Job, copying: Option<&Arc<Copying>>) -> Result<Work, String> {
-        let (shared, store) = (Arc::clone(&self.shared), Arc::clone(&self.place.store));
+        let shared = Arc::clone(&self.shared);
+        let store = Arc::clone(&self.place.store);
         let prefix = self.place.settings.prefix.clone();
         match job {
             Job::Probe { pool, address } => {
@@ -301,8 +304,9 @@ impl Driver {
             }
             Job::Clean(cleaning) => {
                 let server = self.server(&cleaning.pool, &cleaning.address)?;
-                let (stale, of, is_awaited) =
-                    (self.stale_keys_for(cleaning)?, cleaning.of, cleaning.is_awaited);
+                let stale = self.stale_keys_for(cleaning)?;
+                let of = cleaning.of;
+                let is_awaited = cleaning.is_awaited;
                 if of == Items::Moved && stale.is_void() {
                     return Ok(Box::pin(std::future::ready(Outcome::Done)));
                 }
@@ -314,7 +318,11 @@ impl Driver {
                 let misplaced = (of == Items::Unproven)
                     .then(|| self.misplaced(cleaning).unwrap_or_else(|| stale.clone()));
                 let quiet_since = self.moved.quiet_since(&cleaning.address);
-                let begins = quiet_since.filter(|_| of == Items::Doubted && !is_awaited);
+                let begins = if of == Items::Doubted && !is_awaited {
+                    quiet_since
+                } else {
+                    None
+                };
                 Ok(Box::pin(async move {
                     if let Some(quiet_since) = begins {
                         sleep_until((quiet_since + GRACE).into()).await;
@@ -350,7 +358,10 @@ impl Driver {
         }
         // Send no epoch with a cleanup that clients are waiting for, so that no server can refuse it as
         // outdated.
-        let mut records = self.seen.followed.iter().filter(|_| !cleaning.is_awaited);
+        if cleaning.is_awaited {
+            return None;
+        }
+        let mut records = self.seen.followed.iter();
         let (pool, record) =
             records.find(|(_, record)| addresses(&record.new).contains(&cleaning.address))?;
         Some((self.epoch_scope(pool), record.epoch))
@@ -372,7 +383,8 @@ impl Driver {
     }
 
     fn copy_work(&self, job: &Job, copying: Arc<Copying>) -> Option<Work> {
-        let (config, pool) = (self.shared.config.load(), job.copies_in()?);
+        let config = self.shared.config.load();
+        let pool = job.copies_in()?;
         let view = config.pool(pool)?;
         let (moving, epoch) = match job {
             Job::Copy { epoch, .. } => (self.builder.moving(pool)?, Some((self.epoch_scope(pool), *epoch))),
@@ -395,7 +407,8 @@ impl Driver {
             (server, need)
         };
         let targets = view.ring()?.servers_of(&view.pool.servers)?;
-        let (targets, after) = (Vec::from_iter(targets.into_iter().map(need)), view.ring()?);
+        let targets = Vec::from_iter(targets.into_iter().map(need));
+        let after = view.ring()?;
         let from = |server: &Arc<Server>| Source {
             shared: Arc::clone(&self.shared),
             server: Arc::clone(server),
@@ -430,7 +443,8 @@ impl Driver {
 
     /// Returns the set of keys that a cleanup job must delete from its server.
     fn stale_keys_for(&mut self, cleaning: &Cleaning) -> Result<StaleKeys, String> {
-        let (pool, address) = (&cleaning.pool, &cleaning.address);
+        let pool = &cleaning.pool;
+        let address = &cleaning.address;
         let keeps = self.moved.clean_ups().shares.at(address);
         if cleaning.of == Items::Doubted {
             let stale = self.moved.clean_ups().get(address).cloned();
@@ -439,8 +453,13 @@ impl Driver {
         if self.layout.record_of(pool).is_none() && cleaning.of != Items::All {
             return Err(format!("the leading router has no sharded pool {pool}"));
         }
-        let (view, base) = (Arc::clone(&self.view), self.base());
-        let record = view.rings.get(pool).filter(|_| cleaning.of == Items::Moved);
+        let view = Arc::clone(&self.view);
+        let base = self.base();
+        let record = if cleaning.of == Items::Moved {
+            view.rings.get(pool)
+        } else {
+            None
+        };
         if let Some(ring) = record.filter(|ring| ring.record.hash == SCATTERED) {
             let placed = self.moved.clean_ups().shares.placed_at(address, pool);
             let losses = self.recorded_losses(pool, &ring.record, address);
@@ -449,7 +468,8 @@ impl Driver {
         let had = record.and_then(|ring| {
             let lists = ring.record.placed_by(address)?.into_iter();
             let shares = lists.map(|servers| {
-                let (hash, servers) = (ring.record.hash.clone(), servers.to_vec());
+                let hash = ring.record.hash.clone();
+                let servers = servers.to_vec();
                 let spread = Spread::default();
                 let placed = self.builder.find(
                     &base,

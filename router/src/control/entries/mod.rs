@@ -117,7 +117,8 @@ impl Entries {
         let parsed = record
             .as_ref()
             .and_then(|record| serde_json::from_str(&record.value).ok());
-        (self.stored, self.record) = (parsed.unwrap_or_default(), record);
+        self.stored = parsed.unwrap_or_default();
+        self.record = record;
         for (address, stored) in &self.stored {
             let known = self.known.entry(address.clone()).or_default();
             for (pool, settings) in &stored.settings {
@@ -143,7 +144,7 @@ impl Entries {
             let stored = self.stored.get(address);
             entry
                 .machine
-                .take_if(|_| !listed.contains(address) && stored.is_none_or(|it| it.machine.is_none()));
+                .take_if(|_| !listed.contains(address) && stored.is_none_or(|entry| entry.machine.is_none()));
             listed.contains(address) || stored.is_some()
         });
     }
@@ -165,12 +166,11 @@ impl Entries {
     }
 
     pub(super) fn settings(&self) -> KnownSettings {
+        if host::without(host::Rule::SettingsTravel) {
+            return KnownSettings::new();
+        }
         let mut all = KnownSettings::new();
-        for (address, entry) in self
-            .known
-            .iter()
-            .filter(|_| !host::without(host::Rule::SettingsTravel))
-        {
+        for (address, entry) in &self.known {
             for (pool, settings) in &entry.settings {
                 all.insert((pool.clone(), address.clone()), settings.value.clone());
             }
@@ -230,8 +230,8 @@ impl Entries {
                 .filter(|(other, _)| news.listed.contains(*other));
             if let Some((_, pinned)) = pinned.find(|(other, _)| unpinned(other).is_some_and(is_it)) {
                 let former = entry.contents.take();
-                entry.contents =
-                    (pinned.contents.clone()).map(|it| it.in_place_of(former.as_ref(), news.unix_ms));
+                entry.contents = (pinned.contents.clone())
+                    .map(|contents| contents.in_place_of(former.as_ref(), news.unix_ms));
             }
             entry.machine = Some(Versioned::after(entry.machine.as_ref(), machine, news.unix_ms));
         }

@@ -24,7 +24,8 @@ impl Answered {
     /// Takes the number of replies so far for each address in use. Returns the addresses to look up again because
     /// they get no requests. No connection would fail if their names moved.
     pub(super) fn count(&mut self, counts: impl Iterator<Item = (String, u64)>, now: Instant) -> Vec<String> {
-        let (before, mut idle) = (std::mem::take(&mut self.0), Vec::new());
+        let before = std::mem::take(&mut self.0);
+        let mut idle = Vec::new();
         for (address, count) in counts {
             let mut replies = Replies {
                 count,
@@ -35,7 +36,8 @@ impl Answered {
             match before.get(&address) {
                 Some(known) if count > known.count => replies.last_after = Some(known.counted_at),
                 Some(known) if now < known.idle_since + IDLE_MAX => {
-                    (replies.last_after, replies.idle_since) = (known.last_after, known.idle_since);
+                    replies.last_after = known.last_after;
+                    replies.idle_since = known.idle_since;
                 }
                 Some(known) => {
                     replies.last_after = known.last_after;
@@ -58,7 +60,8 @@ impl Answered {
 mod tests {
     #[test]
     fn an_idle_name_is_looked_up_again_and_the_last_reply_is_remembered() {
-        let (mut answered, start) = (super::Answered::default(), servers::clock::now());
+        let mut answered = super::Answered::default();
+        let start = servers::clock::now();
         let at = |second| start + std::time::Duration::from_secs(second);
         let mut is_idle = |second: u64| {
             let counts = [("a:1".to_owned(), second.min(5))].into_iter();

@@ -74,7 +74,9 @@ impl InUse {
 
     /// Uses the machine in the entry of each name, or none while another router may still use the former one.
     pub(in crate::control) fn follow(&mut self, facts: &Facts<'_>, records: &Records) -> Vec<Effect> {
-        let (of_others, mut next, mut effects) = (facts.machines_of_others(), Machines::new(), Vec::new());
+        let of_others = facts.machines_of_others();
+        let mut next = Machines::new();
+        let mut effects = Vec::new();
         for address in facts.kept_addresses(records) {
             let Some(Machine { ips, is_unclean }) = facts.entries.machine(&address) else {
                 continue;

@@ -91,7 +91,8 @@ impl Inquiry {
 
     /// Raises a question for each name whose answer no longer has the machine in use.
     pub(in crate::control) fn raise(&mut self, facts: &Facts<'_>, in_use: &InUse, now: Instant) {
-        let (records, mut earlier) = (&facts.seen.followed, std::mem::take(&mut self.questions));
+        let records = &facts.seen.followed;
+        let mut earlier = std::mem::take(&mut self.questions);
         let is_replaced = |address: &String| successor(records, address).is_some();
         // An operator's abort must not be undone by the same answer.
         self.questions = earlier
@@ -129,7 +130,8 @@ impl Inquiry {
         now: Instant,
     ) -> (Vec<Compare>, Vec<NewAddresses>) {
         let is_changing = !facts.seen.wants.is_empty() || !facts.view.wants.is_empty();
-        let (mut comparisons, mut replaced) = (Vec::new(), BTreeMap::new());
+        let mut comparisons = Vec::new();
+        let mut replaced = BTreeMap::new();
         self.compared_at
             .retain(|_, at| at.is_none_or(|at| now < at + ASK_AGAIN));
         self.undecided.clear();
@@ -145,7 +147,8 @@ impl Inquiry {
                     replaced.insert(address.clone(), (question.answer[0], empties));
                 }
                 Step::Switch { empties } | Step::Replace { empties } => {
-                    let (ips, is_unclean) = (question.answer.clone(), empties);
+                    let ips = question.answer.clone();
+                    let is_unclean = empties;
                     self.switches.insert(address.clone(), Machine { ips, is_unclean });
                 }
                 Step::Ask if !is_changing || blocks_change => self.undecided.push(MovedName {
@@ -166,7 +169,8 @@ impl Inquiry {
                     is_old_taken: is_taken(facts, address, &question.used),
                     answered_within: self.answers.within(address, now),
                 };
-                let (server, answer) = (Arc::clone(server), question.answer.clone());
+                let server = Arc::clone(server);
+                let answer = question.answer.clone();
                 comparisons.push(Compare { server, answer, past });
             }
         }
@@ -203,7 +207,8 @@ impl Inquiry {
         let records: Records = rings
             .map(|(pool, ring)| (pool.clone(), ring.record.clone()))
             .collect();
-        let (kept, members) = (facts.kept_addresses(&records), members(&records));
+        let kept = facts.kept_addresses(&records);
+        let members = members(&records);
         let clean = |ips| Machine {
             ips,
             is_unclean: false,

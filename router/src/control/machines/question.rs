@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_running_machine_is_left_only_by_a_change_and_foreign_items_are_never_touched() {
-        let (ip, now) = ([10, 0, 0, 2].into(), servers::clock::now());
+        let ip = [10, 0, 0, 2].into();
+        let now = servers::clock::now();
         for (old_runs, new, at_once, later) in [
             (false, Empty, KEEP, KEEP),
             (false, Own, KEEP, KEEP),

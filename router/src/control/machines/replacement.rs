@@ -63,10 +63,14 @@ pub(in crate::control) fn withdrawals(facts: &Facts<'_>) -> Vec<String> {
                 && joining.any(is_unnamed)
         })
     };
-    let idle = facts
+    if facts.view.wants.is_empty() || !facts.leads() {
+        return Vec::new();
+    }
+    facts
         .idle_pools()
-        .filter(|_| !facts.view.wants.is_empty() && facts.leads());
-    idle.filter(is_outdated).map(|(pool, _)| pool.clone()).collect()
+        .filter(is_outdated)
+        .map(|(pool, _)| pool.clone())
+        .collect()
 }
 
 /// The machines that have taken the place of others and can get their plain address, for each pool that this router
@@ -107,11 +111,11 @@ pub(in crate::control) fn amended(
     renames: &NewAddresses,
     written: &BTreeSet<String>,
 ) -> Option<DesiredState> {
-    let (open, record) = (
-        facts.open_request(&renames.pool)?,
-        facts.seen.followed.get(&renames.pool)?,
-    );
-    let (members, wanted, mut desired) = (addresses(&record.new), addresses(&open.servers), open.clone());
+    let open = facts.open_request(&renames.pool)?;
+    let record = facts.seen.followed.get(&renames.pool)?;
+    let members = addresses(&record.new);
+    let wanted = addresses(&open.servers);
+    let mut desired = open.clone();
     // A request that was made while machines were being renamed still names them by their IP. They would seem to be
     // new servers with unknown items.
     for server in desired
@@ -133,9 +137,10 @@ pub(in crate::control) fn amended(
             .or_insert_with(|| plain.clone());
     }
     // If the store has the request, the router would drop one with the same `edit` as a repetition.
-    let edit = desired
-        .edit
-        .clone()
-        .filter(|_| facts.seen.wants.contains_key(&renames.pool));
+    let edit = if facts.seen.wants.contains_key(&renames.pool) {
+        desired.edit.clone()
+    } else {
+        None
+    };
     (desired != *open).then_some(DesiredState { edit, ..desired })
 }

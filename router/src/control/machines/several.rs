@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn several_addresses_are_probed_until_one_answers() {
         let ips = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
-        let (mut several, now) = (Several::default(), servers::clock::now());
+        let mut several = Several::default();
+        let now = servers::clock::now();
         assert!(!several.begins_probe("a:1", &ips[..1], now));
         assert!(several.begins_probe("a:1", &ips, now) && !several.begins_probe("a:1", &ips, now));
         several.learn(("a:1".to_owned(), ips.to_vec(), None), now);

@@ -114,10 +114,8 @@ impl Scene {
 
     fn set_entries(&mut self, [a, b]: [u8; 2], is_unclean: bool) {
         let entry = |last| json!({"machine": {"version": 1, "ips": [ip(last)], "is_unclean": is_unclean}});
-        let (key, value) = (
-            String::new(),
-            json!({"a:1": entry(a), "b:1": entry(b)}).to_string(),
-        );
+        let key = String::new();
+        let value = json!({"a:1": entry(a), "b:1": entry(b)}).to_string();
         self.entries.learn(Some(Arc::new(Record {
             key,
             value,
@@ -158,8 +156,9 @@ impl Scene {
         let servers = config
             .servers()
             .map(|(_, server)| (server.name.clone(), Arc::clone(server)));
-        let (facts, mut inquiry, now): (_, _, Instant) =
-            (self.facts(), Inquiry::default(), servers::clock::now());
+        let facts = self.facts();
+        let mut inquiry = Inquiry::default();
+        let now: Instant = servers::clock::now();
         inquiry.raise(&facts, in_use, now);
         for address in Vec::from_iter(inquiry.addresses().cloned()) {
             inquiry.learn((address.clone(), facts.answer_for(&address), found), now);
@@ -225,7 +224,8 @@ fn a_router_takes_the_next_machine_only_when_all_have_left_the_former_one() {
 #[test]
 fn a_router_that_starts_uses_no_machine_beside_another_routers() {
     for (of_other, expected) in [(1, vec![ip(1)]), (3, Vec::new())] {
-        let (mut scene, mut in_use) = (Scene::new().0, InUse::default());
+        let mut scene = Scene::new().0;
+        let mut in_use = InUse::default();
         scene.add_router("second-1", Some(of_other));
         scene.follow(&mut in_use);
         assert_eq!(in_use.machines()["a:1"], expected);
@@ -255,7 +255,8 @@ fn no_item_and_no_late_write_outlasts_a_switch_unseen() {
             vec![late("b:1", "a:1"), empty("a:1")],
         ),
     ] {
-        let ((mut scene, mut in_use), mut effects) = (Scene::new(), Vec::new());
+        let (mut scene, mut in_use) = Scene::new();
+        let mut effects = Vec::new();
         for machines in entries {
             scene.set_entries(*machines, is_unclean);
             effects.extend([(); 2].iter().flat_map(|()| scene.follow(&mut in_use)));
@@ -346,7 +347,7 @@ fn a_running_machine_is_replaced_by_a_change_where_one_is_possible() {
         assert!(
             replacements
                 .iter()
-                .all(|it| it.empties && it.new["a:1"] == "a/10.0.0.3:1")
+                .all(|change| change.empties && change.new["a:1"] == "a/10.0.0.3:1")
         );
     }
 }
@@ -362,7 +363,8 @@ fn only_a_replacement_by_an_outdated_answer_is_withdrawn() {
     ] {
         let (mut scene, _) = Scene::new();
         scene.store_desired_state("a/10.0.0.3:1 b:1", cause);
-        (scene.dns, scene.seen.unix_ms) = ([answer, 2], waited_ms);
+        scene.dns = [answer, 2];
+        scene.seen.unix_ms = waited_ms;
         let probe = Job::Probe {
             pool: "main".to_owned(),
             address: "a/10.0.0.3:1".to_owned(),
@@ -395,7 +397,8 @@ fn a_request_that_meets_a_rename_means_the_same_machine() {
         ));
         scene.set_entries([machine, 2], false);
         scene.store_desired_state(wanted, "file");
-        let (facts, written) = (scene.facts(), BTreeSet::new());
+        let facts = scene.facts();
+        let written = BTreeSet::new();
         let amended = super::amended(&facts, &super::renames(&facts, &written)[0], &written);
         let amended = amended.map(|desired| (desired.servers, BTreeMap::len(&desired.renames)));
         let expected = expected.map(|(addresses, renames)| (servers(addresses), renames));

@@ -278,12 +278,14 @@ impl Marker {
             let is_over = now >= miss.at.saturating_add(terms.store_within);
             // With a pool, this miss may stand for a later one that was taken as answered.
             if is_over && is_pooled && miss.state == State::Open {
-                (miss.state, miss.at) = (State::Echo, miss.at.saturating_add(terms.store_within));
+                miss.state = State::Echo;
+                miss.at = miss.at.saturating_add(terms.store_within);
             }
             now < miss.at.saturating_add(terms.store_within)
         });
         if now >= self.old_until {
-            (self.certain.old, self.likely.old) = (0, 0);
+            self.certain.old = 0;
+            self.likely.old = 0;
         }
         self.limit_doubts();
         if now >= self.echoes_until {
@@ -306,7 +308,8 @@ impl Marker {
             self.certain.old = self.certain.old.saturating_add(1);
             self.likely.old = self.likely.old.saturating_add(u32::from(state == State::Open));
             self.old_until = self.old_until.max(now + terms.store_within);
-            (self.changed_until, self.offered) = (self.old_until, None);
+            self.changed_until = self.old_until;
+            self.offered = None;
         }
         self.content = Content::Nothing;
         self.misses.push(Miss {
@@ -337,7 +340,8 @@ impl Marker {
         let mut miss = self.misses.remove(place);
         // The time is rounded up, so that no miss ends early.
         let step = (terms.store_within / GROUPS).max(1);
-        (miss.connection, miss.at) = (Connection::UNKNOWN, miss.at.next_multiple_of(step));
+        miss.connection = Connection::UNKNOWN;
+        miss.at = miss.at.next_multiple_of(step);
         let name = |miss: &Miss| (miss.connection, miss.state, miss.at);
         match self.misses.iter_mut().find(|group| name(group) == name(&miss)) {
             Some(group) => {
@@ -352,14 +356,20 @@ impl Marker {
         self.misses.iter_mut().for_each(|miss| miss.is_old = true);
         let last = self.misses.iter().map(|miss| miss.at).max().unwrap_or(0);
         self.old_until = last.max(at).saturating_add(terms.store_within);
-        (self.certain.old, self.likely.old) = (self.unanswered(), self.count(State::Open));
+        let unanswered = self.unanswered();
+        let open = self.count(State::Open);
+        self.certain.old = unanswered;
+        self.likely.old = open;
         if deleter == Deleter::Router || deleter == Deleter::Client && !terms.has_rule {
             self.changed_until = self.old_until;
         }
         self.deleter = deleter;
         self.timeout = self.likely.old.saturating_add(SPARE_STORES);
-        (self.deletes, self.deleted_at) = (self.deletes.wrapping_add(1), at.max(self.deleted_at));
-        (self.offered, self.adders, self.content) = (None, 0, Content::Nothing);
+        self.deletes = self.deletes.wrapping_add(1);
+        self.deleted_at = at.max(self.deleted_at);
+        self.offered = None;
+        self.adders = 0;
+        self.content = Content::Nothing;
     }
 
     /// Judges a store. `add` is `None` for a `set`.
@@ -514,11 +524,13 @@ mod tests {
     }
 
     fn play_on(mut marker: Marker, story: &str, terms: Terms) -> String {
-        let (mut now, mut verdicts) = (1_000_000, String::new());
+        let mut now = 1_000_000;
+        let mut verdicts = String::new();
         for step in story.split_whitespace() {
             now += 1;
             let byte = |place| step.as_bytes().get(place).copied().unwrap_or(0);
-            let (connection, value) = (Connection(u32::from(byte(1)) * 2), byte(2).into());
+            let connection = Connection(u32::from(byte(1)) * 2);
+            let value = byte(2).into();
             let event = match &step[..1] {
                 "m" => Event::Miss(connection),
                 "e" => Event::MissAfterAdd(connection),
@@ -670,7 +682,8 @@ mod tests {
     #[test]
     fn any_number_of_misses_is_counted_in_a_small_marker() {
         for miss in [Event::Miss, Event::MissAfterAdd] {
-            let (mut marker, clients) = (Marker::default(), || (1..=5000).map(Connection));
+            let mut marker = Marker::default();
+            let clients = || (1..=5000).map(Connection);
             for connection in clients() {
                 marker.on(miss(connection), connection.0.into(), RULE);
             }

@@ -24,7 +24,8 @@ impl Numbers<'_> {
 
     fn misses(&mut self) -> Vec<Miss> {
         let next = || {
-            let ((connection, count), time) = (self.pair()?, self.whole()?);
+            let (connection, count) = self.pair()?;
+            let time = self.whole()?;
             Some(Miss {
                 connection: Connection(connection),
                 at: time >> 3,
@@ -75,11 +76,17 @@ impl Marker {
     }
 
     fn from_format_2(numbers: &mut Numbers<'_>) -> Option<Self> {
-        let (certain, likely) = (numbers.doubt()?, numbers.doubt()?);
-        let ((deletes, timeout), (small, echoes_due)) = (numbers.pair()?, numbers.pair()?);
+        let certain = numbers.doubt()?;
+        let likely = numbers.doubt()?;
+        let (deletes, timeout) = numbers.pair()?;
+        let (small, echoes_due) = numbers.pair()?;
         let [flags, strays, streak, content] = small.to_le_bytes();
-        let (old_until, changed_until, deleted_at) = (numbers.whole()?, numbers.whole()?, numbers.whole()?);
-        let (value, adders, echoes_until) = (numbers.whole()?, numbers.whole()?, numbers.whole()?);
+        let old_until = numbers.whole()?;
+        let changed_until = numbers.whole()?;
+        let deleted_at = numbers.whole()?;
+        let value = numbers.whole()?;
+        let adders = numbers.whole()?;
+        let echoes_until = numbers.whole()?;
         Some(Self {
             misses: numbers.misses(),
             certain,
@@ -102,9 +109,13 @@ impl Marker {
 
     /// Format 1 does not count echoes, and does not say who has deleted the key. The result drops rather too much.
     fn from_format_1(numbers: &mut Numbers<'_>) -> Option<Self> {
-        let ((old, deletes), old_until, deleted_at) = (numbers.pair()?, numbers.whole()?, numbers.whole()?);
-        let (_offered, _doubtful) = (numbers.whole()?, numbers.whole()?);
-        let ((strays, echoes_due), echoes_until) = (numbers.pair()?, numbers.whole()?);
+        let (old, deletes) = numbers.pair()?;
+        let old_until = numbers.whole()?;
+        let deleted_at = numbers.whole()?;
+        let _offered = numbers.whole()?;
+        let _doubtful = numbers.whole()?;
+        let (strays, echoes_due) = numbers.pair()?;
+        let echoes_until = numbers.whole()?;
         let mut marker = Self {
             misses: numbers.misses(),
             likely: SuspectStores { old, left: 0 },

@@ -60,7 +60,7 @@ impl Reply {
             2
         };
         let asked: Vec<&[u8]> = line.split(|byte| *byte == b' ').skip(before).collect();
-        let returned = data.filter(|_| asked.contains(&&b"v"[..]));
+        let returned = if asked.contains(&&b"v"[..]) { data } else { None };
         let size = || match data {
             Some(data) => data.len(),
             None => original.value().map_or(0, |(_, _, data)| data.len()),

@@ -259,7 +259,8 @@ impl RequestRef<'_> {
     /// Returns the reply for a request that is sent to no server: a miss, or "not stored". See
     /// [`Reply::nothing`].
     pub(crate) fn nothing(&self) -> Reply {
-        let (mut note, mut bytes) = (Vec::new(), Vec::new());
+        let mut note = Vec::new();
+        let mut bytes = Vec::new();
         if self.expect == ReplyFormat::MetaGet {
             self.note(&mut note);
         }
@@ -270,7 +271,10 @@ impl RequestRef<'_> {
 
 /// The reply to an `mg` with `N` whose failure counts as a miss. Its client computes the value only after a `W`.
 pub(crate) fn won(expect: ReplyFormat, note: &[u8]) -> Option<&[u8]> {
-    let start = memchr::memchr(b'\n', note).filter(|_| expect == ReplyFormat::MetaGet)?;
+    if expect != ReplyFormat::MetaGet {
+        return None;
+    }
+    let start = memchr::memchr(b'\n', note)?;
     Some(&note[start + 1..])
 }
 

@@ -132,7 +132,10 @@ impl Reply {
         let Self::Encoded { kind, bytes, .. } = &self else {
             return self;
         };
-        let Some(end) = memchr::memchr(b'\r', bytes).filter(|_| !letters.is_empty()) else {
+        if letters.is_empty() {
+            return self;
+        }
+        let Some(end) = memchr::memchr(b'\r', bytes) else {
             return self;
         };
         let mut out = Vec::with_capacity(bytes.len());
@@ -236,7 +239,10 @@ impl Reply {
     /// client flags, and loses the flags named in `added`. It carries `data` unless `v` is among them, or was not
     /// requested.
     pub(crate) fn with_value(self, (client_flags, data): (u32, &[u8]), added: &[u8]) -> Self {
-        let Some(bytes) = self.bytes().filter(|_| self.kind() == Kind::Hit) else {
+        if self.kind() != Kind::Hit {
+            return self;
+        }
+        let Some(bytes) = self.bytes() else {
             return self;
         };
         let line = &bytes[..memchr::memchr(b'\r', bytes).unwrap_or(bytes.len())];
@@ -264,7 +270,11 @@ impl Reply {
 
     /// Takes out of an `mg` reply what the flags named in `added` have asked for.
     pub(crate) fn without_added(self, added: &[u8]) -> Self {
-        let value = self.as_ref().value().filter(|_| added.contains(&b'v'));
+        let value = if added.contains(&b'v') {
+            self.as_ref().value()
+        } else {
+            None
+        };
         match value.zip(self.meta_client_flags()) {
             Some((data, client_flags)) => self.clone().with_value((client_flags, data), added),
             None if self.kind() == Kind::Hit => self.without_flags(added),

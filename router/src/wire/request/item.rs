@@ -161,7 +161,8 @@ mod tests {
             (Some(30 * DAY), Some(2_592_000)),
             (Some(30 * DAY + 1), Some(1_767_225_600 + 2_592_001)),
         ] {
-            let (flags, data) = (0, Bytes::new());
+            let flags = 0;
+            let data = Bytes::new();
             let item = CopiedItem {
                 flags,
                 ttl,

@@ -33,7 +33,8 @@ impl OwnedRequest {
     }
 
     pub(crate) fn take_lease(&self) -> Self {
-        let (name, seconds) = (lease_of(&self.key), LEASE_TTL.as_secs());
+        let name = lease_of(&self.key);
+        let seconds = LEASE_TTL.as_secs();
         let wire = format!("ms {name} 0 ME F{CLAIM_FLAGS} T{seconds} c\r\n\r\n");
         self.for_lease(name.into(), ReplyFormat::MetaSet, wire)
     }
@@ -51,7 +52,8 @@ impl OwnedRequest {
 
     /// Adds to the number that orders the routers which wait for the lease. Only a router that joins with 1 creates it.
     pub(crate) fn add_to_line(&self, number: u64) -> Self {
-        let (name, seconds) = (line_of(&self.key), LEASE_TTL.as_secs());
+        let name = line_of(&self.key);
+        let seconds = LEASE_TTL.as_secs();
         let wire = match number {
             0 => format!("ma {name} D0 v\r\n"),
             1 => format!("ma {name} N{seconds} J1 T{seconds} v\r\n"),

@@ -167,7 +167,9 @@ impl OwnedRequest {
             }),
             KeyRequest::MetaSet(set) => {
                 let mut wire = flags_with(set.flags, b'C', cas);
-                if let Some(exptime) = set.vivify.filter(|_| set.mode != meta::SetMode::Add) {
+                if let Some(exptime) = set.vivify
+                    && set.mode != meta::SetMode::Add
+                {
                     wire = flags_with(Flags::parse(&wire).ok()?, b'T', exptime.0);
                 }
                 // Drop the mode flag that makes this `ms` an add. An add would fail, because the placeholder
