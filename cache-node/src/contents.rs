@@ -109,8 +109,11 @@ fn share(part: u64, whole: u64) -> f64 {
 /// Samples the first items of a scan. Scan order follows the key hash, so the sample is unbiased.
 fn sample_contents(node: &Node) -> Contents {
     let now: Seconds = node.store.seconds(node.now());
-    let (mut samples, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
-    while let Some(at) = cursor.filter(|_| samples.len() < ITEMS_MAX) {
+    let mut samples = Vec::new();
+    let mut cursor = Some(ScanCursor::default());
+    while let Some(at) = cursor
+        && samples.len() < ITEMS_MAX
+    {
         cursor = node.store.scan(at, now, &mut |key, item| {
             samples.push(Sample {
                 prefix: key.into(),
@@ -131,7 +134,8 @@ fn sample_contents(node: &Node) -> Contents {
 fn summary(samples: &[Sample]) -> Contents {
     let all_bytes: u64 = samples.iter().map(|sample| sample.bytes).sum();
     let class = |up_to: u64, is_in: &dyn Fn(&Sample) -> bool| {
-        let (mut items, mut bytes) = (0, 0);
+        let mut items = 0;
+        let mut bytes = 0;
         for sample in samples.iter().filter(|sample| is_in(sample)) {
             items += 1;
             bytes += sample.bytes;
@@ -216,7 +220,10 @@ fn classes_of_times(seconds: impl Iterator<Item = u64>) -> Vec<Class> {
         items: share(count, all),
         memory: 0.0,
     });
-    classes.filter(|_| all > 0).collect()
+    if all == 0 {
+        return Vec::new();
+    }
+    classes.collect()
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ const BUDGET_SAVED_SECONDS: u64 = 3_600;
 
 /// The settings of each flash file.
 pub(crate) fn settings(config: &Config) -> Vec<Settings> {
-    let (memory, files) = (config.memory_limit_bytes, config.flash_files());
+    let memory = config.memory_limit_bytes;
+    let files = config.flash_files();
     let total_bytes = files.iter().map(|file| file.size_bytes).sum();
     let (low, high) = WRITE_BUFFER_BYTES;
     let of_file = |file: crate::config::FlashFile| {
@@ -106,7 +107,8 @@ pub(crate) fn take_all(store: &Store, drives: &Drives, now: Seconds) {
         .iter()
         .for_each(|drive| drive.allow_writes(u64::MAX, u64::MAX));
     let copied = store.write_to_flash(now, LAST_WRITES);
-    let (saved, left) = (copied.items, store.counters().items.saturating_sub(copied.items));
+    let saved = copied.items;
+    let left = store.counters().items.saturating_sub(copied.items);
     if copied.is_late {
         warn!(
             saved,

@@ -125,7 +125,8 @@ impl MissReasons {
         let expires = expires.map_or(Tick::NEVER, |at| {
             self.second(now).plus(at.0.saturating_sub(now.0))
         });
-        let (at, state) = (self.tick(now), State::Stored { expires });
+        let at = self.tick(now);
+        let state = State::Stored { expires };
         Note { at, state }
     }
 
@@ -149,13 +150,16 @@ impl MissReasons {
     /// Notes a store that has had no effect, and has left its key without an item.
     #[cold]
     pub(crate) fn futile(&self, key: &[u8], now: Seconds, why: Futile) {
-        let (at, state) = (self.tick(now), State::Futile(why));
+        let at = self.tick(now);
+        let state = State::Futile(why);
         self.sample.write(KeyHash::of(key), Note { at, state });
     }
 
     /// Notes a delete. `had_item` is false if the key was missing already.
     pub(crate) fn deleted(&self, key: &[u8], now: Seconds, had_item: bool) {
-        let (hash, at, state) = (KeyHash::of(key), self.tick(now), State::Deleted);
+        let hash = KeyHash::of(key);
+        let at = self.tick(now);
+        let state = State::Deleted;
         if had_item {
             self.sample.write(hash, Note { at, state });
         } else if self.sample.read(hash).is_some() {

@@ -64,7 +64,8 @@ impl Prefixes {
         let Some(end) = key.iter().position(|byte| *byte == self.delimiter) else {
             return;
         };
-        let (prefix, mut table) = (&key[..end], self.table.lock());
+        let prefix = &key[..end];
+        let mut table = self.table.lock();
         if !table.contains_key(prefix) {
             if table.len() >= PREFIXES_MAX {
                 return;
@@ -94,7 +95,8 @@ impl Prefixes {
 
     /// Writes the lines of the next few prefixes after `last`. Returns the last of them, if there are any.
     pub(crate) fn dump_after(&self, last: Option<&[u8]>, out: &mut BytesMut) -> Option<Box<[u8]>> {
-        let (table, mut written) = (self.table.lock(), None);
+        let table = self.table.lock();
+        let mut written = None;
         let after = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         for (prefix, counts) in table.range::<[u8], _>(after).take(LINES_AT_ONCE) {
             written = Some(prefix);

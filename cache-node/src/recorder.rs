@@ -197,8 +197,10 @@ impl Recorder {
 impl Recorded {
     /// Gives a reason to each miss since the last call.
     pub(crate) fn explain_misses(&mut self, node: &Node) {
-        let (total, evicted) = (node.totals().get_misses, node.store.counters().evicted);
-        let (mut weights, mut causes) = (BTreeMap::new(), Causes::new());
+        let total = node.totals().get_misses;
+        let evicted = node.store.counters().evicted;
+        let mut weights = BTreeMap::new();
+        let mut causes = Causes::new();
         let is_young = node.uptime() < YOUNG_SECONDS && !node.miss_reasons.is_restored();
         for (finding, before) in Finding::ALL.into_iter().zip(&mut self.findings) {
             let workers = node.workers.iter();
@@ -239,7 +241,8 @@ impl Recorded {
     /// The sentence about the misses of about the last minute.
     #[expect(clippy::cast_precision_loss, reason = "rates")]
     pub(crate) fn sentence(&self, node: &Node) -> Option<String> {
-        let (now, before) = (self.sums(node), self.recent.front().cloned().unwrap_or_default());
+        let now = self.sums(node);
+        let before = self.recent.front().cloned().unwrap_or_default();
         let part = 1.0 / now.at.saturating_sub(before.at).clamp(1, RECENT_SECONDS) as f64;
         let misses = ByReason::from_fn(|reason| (now.misses[reason] - before.misses[reason]) * part);
         let mut causes = Causes::new();

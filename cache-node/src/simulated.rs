@@ -63,7 +63,8 @@ impl Process {
             threads: 1,
             ..Config::embedded()
         };
-        let (clock, mut rng) = (Clock::manual(now), SmallRng::seed_from_u64(seed));
+        let clock = Clock::manual(now);
+        let mut rng = SmallRng::seed_from_u64(seed);
         let mut node = Node::new(config, Secrets::default(), clock.clone()).expect("it opens no files");
         let store = StoreConfig {
             memory_limit_bytes: MEMORY_BYTES,
@@ -75,7 +76,8 @@ impl Process {
         node.identity.id = rng.random_range(1..=u64::MAX);
         let mut process = Self { node, clock, rng };
         if let Some(saved) = saved {
-            let (mut connection, mut items) = (Connection::default(), BytesMut::from(&saved.items[..]));
+            let mut connection = Connection::default();
+            let mut items = BytesMut::from(&saved.items[..]);
             while process.serve(&mut connection, now, &mut items, &mut BytesMut::new()) == Served::More {}
             process.node.identity = Identity {
                 generation: saved.identity.generation + 1,
@@ -102,7 +104,8 @@ impl Process {
     /// Saves the items, as an orderly stop does. The process must serve nothing afterwards.
     pub fn save(&self) -> Saved {
         let store = &self.node.store;
-        let (mut items, mut cursor) = (Vec::new(), Some(ScanCursor::default()));
+        let mut items = Vec::new();
+        let mut cursor = Some(ScanCursor::default());
         let staged = self.node.staged_keys(Duration::ZERO);
         while let Some(at) = cursor {
             cursor = store.scan(at, store.seconds(self.node.now()), &mut |key, item| {
@@ -111,7 +114,9 @@ impl Process {
                 }
                 let key = String::from_utf8_lossy(key);
                 let expires = item.expires.map_or(0, |at| store.unix_seconds(at).0);
-                let (length, flags, cas) = (item.value.len(), item.flags, item.cas());
+                let length = item.value.len();
+                let flags = item.flags;
+                let cas = item.cas();
                 let _ = write!(items, "ms {key} {length} F{flags} T{expires} E{cas}\r\n");
                 item.value.for_each_chunk(|chunk| items.extend_from_slice(chunk));
                 items.extend_from_slice(b"\r\n");
@@ -182,7 +187,8 @@ mod tests {
     #[test]
     fn values_of_all_sizes_come_back_whole() {
         let now = UnixSeconds(1_800_000_000);
-        let (mut process, mut connection) = (Process::start(1, now, None), Connection::default());
+        let mut process = Process::start(1, now, None);
+        let mut connection = Connection::default();
         for len in [10, 20_000, 33_000, 60_000] {
             let value = "v".repeat(len);
             let mut input = BytesMut::from(format!("set k 0 0 {len}\r\n{value}\r\nget k\r\n").as_str());

@@ -176,7 +176,9 @@ mod tests {
 
     #[test]
     fn jitter_lowers_the_peak_miss_rate_as_theory_predicts() {
-        let (keys, ttl, rate) = (200_000, 60, 0.5_f64);
+        let keys = 200_000;
+        let ttl = 60;
+        let rate = 0.5_f64;
         let n = f64::from(keys);
         for permille in [0, 50, 100, 200] {
             let jitter = Jitter {

@@ -55,10 +55,8 @@ impl Words {
 /// The server's command line, without the default of `--persist`.
 pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String> {
     let tls = options.tls_ca.as_ref().and_then(|ca| {
-        let (cert, key) = (
-            options.tls_cert.as_ref()?.display(),
-            options.tls_key.as_ref()?.display(),
-        );
+        let cert = options.tls_cert.as_ref()?.display();
+        let key = options.tls_key.as_ref()?.display();
         Some(format!(
             "ssl_chain_cert={cert},ssl_key={key},ssl_ca_cert={},ssl_verify_mode=2",
             ca.display()
@@ -84,7 +82,8 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
     let own = node::Line::read(&words.0)?;
     let line = node::Line::read(&words.all(&options.server_args).0);
     let line = line.map_err(|why| format!("--server-args: {why}"))?;
-    let (config, first) = (&line.config, line.config.listen.first());
+    let config = &line.config;
+    let first = line.config.listen.first();
     let fixed = [
         (
             "-l",
@@ -135,7 +134,8 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
     let own = proxy::Line::read(&words.0)?;
     let line = proxy::Line::read(&words.all(&options.router_args).0);
     let line = line.map_err(|why| format!("--router-args: {why}"))?;
-    let (own, all) = (own.options(), line.options());
+    let own = own.options();
+    let all = line.options();
     let itself = "give it to `hearth serve` itself";
     let by_hand =
         "a member has one pool with the servers of all members. For other layouts, run `hearth router`";
@@ -149,7 +149,7 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
         || all.diff.is_some()
         || [&all.explain, &all.like, &all.convert, &all.row_keys]
             .iter()
-            .any(|it| it.is_some());
+            .any(|option| option.is_some());
     let fixed = [
         ("a list of servers", by_hand, has_servers),
         (

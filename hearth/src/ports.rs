@@ -49,18 +49,21 @@ fn clients(words: &[String], port: u16, loopback: &[IpAddr]) -> Result<Vec<Socke
         all.extend(ips.into_iter().map(|ip| SocketAddr::new(ip, port)));
     }
     // `::` includes IPv4.
-    let covers = |wide: &SocketAddr, it: &SocketAddr| {
+    let covers = |wide: &SocketAddr, narrow: &SocketAddr| {
         wide.ip().is_unspecified()
-            && wide.port() == it.port()
-            && (wide.is_ipv6() || it.is_ipv4())
-            && wide != it
+            && wide.port() == narrow.port()
+            && (wide.is_ipv6() || narrow.is_ipv4())
+            && wide != narrow
     };
     let mut needed = Vec::new();
-    for address in all.iter().filter(|it| !all.iter().any(|wide| covers(wide, it))) {
-        needed.extend(Some(*address).filter(|it| !needed.contains(it)));
+    for address in all
+        .iter()
+        .filter(|address| !all.iter().any(|wide| covers(wide, address)))
+    {
+        needed.extend(Some(*address).filter(|address| !needed.contains(address)));
     }
     Some(needed)
-        .filter(|it| !it.is_empty())
+        .filter(|needed| !needed.is_empty())
         .ok_or_else(|| "-l names no address. Is its variable unset?".to_owned())
 }
 
@@ -76,8 +79,8 @@ pub(crate) fn expect_free(
     let for_server =
         "Find the process with `ss -lntp` and stop it, or choose another port with --server-args '-p PORT'";
     for (addresses, fix) in [(clients, for_clients), (admin, for_admin), (server, for_server)] {
-        let is_taken = |it: &&SocketAddr| {
-            TcpListener::bind(it).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+        let is_taken = |address: &&SocketAddr| {
+            TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
         };
         if let Some(address) = addresses.iter().find(is_taken) {
             return Err(format!("another process listens on {address}. {fix}"));

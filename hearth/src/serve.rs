@@ -142,7 +142,8 @@ impl<'o> Prepared<'o> {
             kept = KeptSockets::default();
         });
         let identity = identity.await.map_err(Refused)?;
-        let (admin, uses_tls) = (identity.admin(), options.tls_ca.is_some());
+        let admin = identity.admin();
+        let uses_tls = options.tls_ca.is_some();
 
         let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
         let server = server.transpose().map_err(Refused)?;
@@ -244,12 +245,10 @@ impl<'o> Prepared<'o> {
 
     /// Logs what an operator must know before anything else.
     fn introduce(&self) {
-        let (
-            Member {
-                name, admin, stage, ..
-            },
-            state,
-        ) = (self.identity.own(), self.state.display());
+        let Member {
+            name, admin, stage, ..
+        } = self.identity.own();
+        let state = self.state.display();
         match stage {
             Stage::Alone => {
                 info!(name, %state, "this machine is a cluster of one. To add machines, give all of them --join")
@@ -266,18 +265,25 @@ impl<'o> Prepared<'o> {
                 "TTL jitter is on: items expire up to {percent} % early. --ttl-jitter 0 keeps each TTL as the client sent it"
             );
         }
-        let (ip, router) = (self.identity.admin().ip(), self.router.options());
+        let ip = self.identity.admin().ip();
+        let router = self.router.options();
         let server_is_open =
             self.server.is_some() && self.options.auth_file.is_none() && self.options.tls_ca.is_none();
-        let clients = self
-            .ports
-            .clients
-            .iter()
-            .map(|it| if it.ip().is_unspecified() { ip } else { it.ip() });
-        let mut exposed = clients
-            .filter(|_| router.auth_file.is_none())
-            .chain(server_is_open.then_some(ip));
-        if let Some(address) = exposed.find(|ip| exposure::is_public(*ip)) {
+        let clients = self.ports.clients.iter().map(|address| {
+            if address.ip().is_unspecified() {
+                ip
+            } else {
+                address.ip()
+            }
+        });
+        let mut exposed = Vec::new();
+        if router.auth_file.is_none() {
+            exposed.extend(clients);
+        }
+        if server_is_open {
+            exposed.push(ip);
+        }
+        if let Some(address) = exposed.into_iter().find(|ip| exposure::is_public(*ip)) {
             warn!(
                 %address,
                 "this address is public, and needs no authentication: whoever reaches it can read and change all items. \

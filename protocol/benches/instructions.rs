@@ -28,7 +28,8 @@ fn main() {
     );
     for case in cases::all().iter().filter(|case| case.name.contains(wanted)) {
         let per_message = |count: fn(&str, u64) -> Option<u64>| {
-            let (few, many) = (count(case.name, FEW)?, count(case.name, MANY)?);
+            let few = count(case.name, FEW)?;
+            let many = count(case.name, MANY)?;
             Some((many - few) as f64 / ((MANY - FEW) * case.messages) as f64)
         };
         let (Some(instructions), Some(allocations)) = (per_message(instructions), per_message(allocations))

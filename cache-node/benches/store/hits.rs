@@ -103,14 +103,16 @@ fn calibrate_memcached(budget: f64, mut run: impl FnMut(u64) -> Outcome) -> (u64
             // The whole data set fits.
             break;
         }
-        (megabytes, outcome) = (megabytes + 1, more);
+        megabytes += 1;
+        outcome = more;
     }
     while megabytes > 2 {
         let less = run((megabytes - 1) << 20);
         if !enough(&less) {
             break;
         }
-        (megabytes, outcome) = (megabytes - 1, less);
+        megabytes -= 1;
+        outcome = less;
     }
     (megabytes << 20, outcome)
 }

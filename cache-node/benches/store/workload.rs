@@ -29,7 +29,8 @@ pub(crate) fn requests(name: &str) -> Vec<Request> {
     let (name, times) = name.split_once('x').map_or((name, 1), |(name, times)| {
         (name, times.parse().expect("a number of times"))
     });
-    let (requests, keys) = (REQUESTS * times, KEYS * times);
+    let requests = REQUESTS * times;
+    let keys = KEYS * times;
     let mut rng = SmallRng::seed_from_u64(7);
     let exponent = match name {
         "zipf80" => 0.8,

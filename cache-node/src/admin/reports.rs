@@ -46,8 +46,10 @@ impl Reports {
 
     /// The answer to `GET /contents`.
     pub fn contents(&self) -> Value {
-        let (mut contents, store) = (page::contents(&self.memory()), self.node.store.counters());
-        (contents["items"], contents["item_bytes"]) = (store.items.into(), store.item_bytes.into());
+        let mut contents = page::contents(&self.memory());
+        let store = self.node.store.counters();
+        contents["items"] = store.items.into();
+        contents["item_bytes"] = store.item_bytes.into();
         contents
     }
 
@@ -59,7 +61,8 @@ impl Reports {
     }
 
     fn memory(&self) -> Arc<MemoryReport> {
-        let (now, mut kept) = (self.node.now().0, self.memory.lock());
+        let now = self.node.now().0;
+        let mut kept = self.memory.lock();
         match &*kept {
             Some((at, report)) if now < at + CONTENTS_SECONDS => Arc::clone(report),
             _ => {

@@ -83,7 +83,8 @@ impl<Bytes: DerefMut<Target = [u8]>> Input<Bytes> {
 
     #[inline]
     pub(crate) fn clear(&mut self) {
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
     }
 
     /// The free space for the next read.
@@ -102,7 +103,8 @@ impl<Bytes: DerefMut<Target = [u8]>> Input<Bytes> {
     pub(crate) fn compact(&mut self) {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
     }
 }
@@ -214,7 +216,8 @@ mod tests {
 
     #[test]
     fn own_input_keeps_its_pending_bytes_when_it_grows() {
-        let (mut input, buffers) = (OwnInput::copy_of(b"abcdef"), Arc::new(LongBuffers::new(0)));
+        let mut input = OwnInput::copy_of(b"abcdef");
+        let buffers = Arc::new(LongBuffers::new(0));
         for (len, pending) in [(100, &b"bcdef"[..]), (200, b"cdef"), (5 << 20, b"def")] {
             input.consume(1);
             assert_eq!(input.grow(len, &buffers).unwrap().is_some(), len == 100);

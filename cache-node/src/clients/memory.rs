@@ -315,7 +315,8 @@ mod tests {
         let ended = Arc::new(Mutex::new(Vec::new()));
         let all: Vec<_> = (0..4).map(client).collect();
         for client in &all {
-            let (number, ended) = (client.number(), Arc::clone(&ended));
+            let number = client.number();
+            let ended = Arc::clone(&ended);
             clients.insert(Arc::clone(client), Box::new(move || ended.lock().push(number)));
         }
         let mut closed = 0;

@@ -169,7 +169,9 @@ impl LongReply {
     /// The next unsent bytes, at most `bytes_max`.
     fn unsent(&self, bytes_max: usize) -> impl Iterator<Item = Stretch<'_>> {
         let ends = self.borrowed.iter().map(|(at, loan)| (*at, Some(loan)));
-        let (wanted, mut from, mut offset) = (self.sent..self.sent.saturating_add(bytes_max), 0, 0);
+        let wanted = self.sent..self.sent.saturating_add(bytes_max);
+        let mut from = 0;
+        let mut offset = 0;
         // Returns the wanted part of the next `len` bytes.
         let mut pass = move |len: usize| {
             let start = offset;

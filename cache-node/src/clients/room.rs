@@ -124,7 +124,8 @@ impl Room {
     /// Passes on the shares of slow connections. Call it ten times a second.
     pub(super) fn tick(&self) -> Option<Shortage> {
         let mut queue = self.0.lock();
-        let (mut freed_bytes, mut stalled) = (0, Vec::new());
+        let mut freed_bytes = 0;
+        let mut stalled = Vec::new();
         for reservation in queue.admitted.values_mut() {
             reservation.slow_ticks = reservation.slow_ticks.saturating_add(1);
             if reservation.transferred.load(Ordering::Relaxed) >= PROGRESS_BYTES {

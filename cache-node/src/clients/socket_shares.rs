@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn shares_shrink_in_a_crowd_and_grow_when_it_has_left() {
-        let (shares, mut all) = (SocketShares::new(2 << 20), [SocketShare::None; 16]);
+        let shares = SocketShares::new(2 << 20);
+        let mut all = [SocketShare::None; 16];
         let kib = |share: &mut SocketShare, demand| shares.renew(share, demand).map(|bytes| bytes >> 10);
         let first = all.each_mut().map(|share| kib(share, Demand::Usual));
         assert_eq!([first[7], first[8], first[15]], [None, Some(128), Some(128)]);

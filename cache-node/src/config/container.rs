@@ -44,7 +44,8 @@ mod tests {
             (8192, 9830, true),
             (256, 256, false),
         ] {
-            let (store, container) = (store << 20, container << 20);
+            let store = store << 20;
+            let container = container << 20;
             let needed = needed_bytes(store, connection_bytes(container, store, 4), 4);
             assert_eq!(needed <= container, fits, "{store} in {container}");
         }

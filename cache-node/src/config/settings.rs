@@ -660,7 +660,8 @@ fn check_version(version: String) -> Result<String, ConfigError> {
 }
 
 fn count(what: &str, given: i64, allowed: std::ops::RangeInclusive<usize>) -> Result<usize, ConfigError> {
-    let (low, high) = (*allowed.start(), *allowed.end());
+    let low = *allowed.start();
+    let high = *allowed.end();
     let number = usize::try_from(given).ok();
     let number = number.filter(|number| allowed.contains(number));
     number.ok_or_else(|| {

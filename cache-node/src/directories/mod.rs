@@ -287,11 +287,9 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     let mut drives = Vec::new();
     let found_on_flash = &found[usize::from(persist.is_some())..];
     for (number, locked) in locked.into_iter().enumerate() {
-        let (drive, file, found) = (
-            start(locked).map_err(FolderError::Flash)?,
-            on_flash[number].path(),
-            &found_on_flash[number],
-        );
+        let drive = start(locked).map_err(FolderError::Flash)?;
+        let file = on_flash[number].path();
+        let found = &found_on_flash[number];
         let is_in_place = stop.map_or(on_flash.len() == 1, |stop| {
             stop.layout == layout_of(config) && trust::is_untouched(found, stop, number)
         });
@@ -376,7 +374,8 @@ pub(crate) fn save<E: From<PersistError> + From<FolderError>>(
     (now, moment): (UnixSeconds, Moment),
 ) -> Result<(), E> {
     let (in_memory, on_flash) = directories_of(config);
-    let (at, wall) = (store.seconds(now), UnixSeconds(moment.wall));
+    let at = store.seconds(now);
+    let wall = UnixSeconds(moment.wall);
     let mut stop = Stop {
         nonce: run,
         folders: Vec::new(),

@@ -186,7 +186,7 @@ pub(super) fn is_untouched(found: &Found, stop: &Stop, member: usize) -> bool {
 mod tests {
     use super::*;
 
-    /// Builds a test directory as a clean shutdown leaves it: number `member` of `folders` saved directories.
+    /// Builds a test directory as a clean shutdown leaves it: number `member` of `directories` saved directories.
     fn stamped(id: u64, generation: u64, member: usize, directories: usize) -> Found {
         let stop = Stop {
             nonce: id * 100 + generation,
@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn items_are_served_only_if_no_directory_shows_later_use() {
         let (first, second) = (stamped(7, 4, 0, 2), stamped(7, 4, 1, 2));
-        let (alone, old) = (stamped(7, 4, 0, 1), Found::Unstamped(Some(50)));
+        let alone = stamped(7, 4, 0, 1);
+        let old = Found::Unstamped(Some(50));
         for (what, found, served) in [
             ("one stop", [first.clone(), second], [true, true]),
             ("a new folder", [alone.clone(), Found::Blank], [true, false]),

@@ -89,7 +89,8 @@ impl Drop for Handle {
 /// Starts a node. Clients can connect when this returns.
 pub fn start(config: Config) -> Result<Handle, StartError> {
     let bound = net::bind(config, Additions::default(), || Ok(()))?;
-    let (addresses, admin_address) = (bound.addresses.clone(), bound.admin_address);
+    let addresses = bound.addresses.clone();
+    let admin_address = bound.admin_address;
     let (stop, stopped) = oneshot::channel::<()>();
     let thread = std::thread::Builder::new()
         .name("cache-node".to_owned())
@@ -192,7 +193,8 @@ fn refuse(error: &dyn std::error::Error) -> ExitCode {
 
 fn run(mut config: Config, additions: Additions, detach: Detach) -> Result<Arc<Node>, StartError> {
     config.admin = config.admin.or_else(|| default_admin::address(&config));
-    let (user, pid_path) = (config.user.clone(), config.pid_file.clone());
+    let user = config.user.clone();
+    let pid_path = config.pid_file.clone();
     let lock_memory = config.lock_memory;
     resources::check_container(&config);
     if config.core_dumps {

@@ -230,13 +230,15 @@ fn lease_with_update(
             outcome.status = Status::Done;
             return (Change::Put(made), outcome);
         };
-        let counts_from = touch
-            .filter(|_| request.recache_after_touch)
-            .unwrap_or(item.expires);
+        let counts_from = match touch {
+            Some(touched) if request.recache_after_touch => touched,
+            _ => item.expires,
+        };
         let is_due = due_before.is_some_and(|before| counts_from.is_some_and(|expires| expires < before));
         let has_won = !item.win_sent && (item.stale || is_due);
         if let Some(FirstLookup::Stale { fetched, last_access }) = earlier {
-            (item.fetched, item.last_access) = (*fetched, *last_access);
+            item.fetched = *fetched;
+            item.last_access = *last_access;
         }
         visit(&item, has_won);
         // Mark the item as fetched even if nothing else changes.

@@ -165,7 +165,8 @@ impl Context<'_> {
                 expires: item.expires,
             })
         });
-        let (reuse, key) = (&self.node.reuse, lookup.key);
+        let reuse = &self.node.reuse;
+        let key = lookup.key;
         if held.is_none() {
             reuse.forget_if(lookup.hash, |used| {
                 self.node.miss_reasons.was_removed(key, used, self.at)

@@ -101,7 +101,8 @@ impl Context<'_> {
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
         run: impl Fn(Decide<'_, 'c, R>) -> Result<Updated<Option<R>>, StoreError>,
     ) -> Result<Updated<R>, Failure> {
-        let (store, mut decide) = (self.store(), Some(decide));
+        let store = self.store();
+        let mut decide = Some(decide);
         let mut restores = 0;
         loop {
             let mut met: Option<(Place, Fetched<'_>)> = None;

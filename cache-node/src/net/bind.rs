@@ -40,7 +40,8 @@ pub(crate) fn bind(
     let admin_address = admin.as_ref().and_then(|admin| admin.local_addr().ok());
     let listeners = describe(&tcp, &listen, unix.as_ref());
     let addresses = listen.iter().map(|listen| listen.address).collect();
-    (config.listen, config.admin) = (listen, admin_address);
+    config.listen = listen;
+    config.admin = admin_address;
     let clock = Clock::system();
     let secrets = Secrets::read(&config, clock.now())?;
     give_up_root()?;

@@ -257,10 +257,8 @@ fn log_shortage(node: &Node, logged: Option<Shortage>) -> Option<Shortage> {
     if shortage == logged {
         return shortage;
     }
-    let (used_mib, limit_mib) = (
-        node.store.counters().used_bytes >> 20,
-        node.store.memory_limit() >> 20,
-    );
+    let used_mib = node.store.counters().used_bytes >> 20;
+    let limit_mib = node.store.memory_limit() >> 20;
     match shortage {
         Some(Shortage::NoSpace) => error!(
             directory = node

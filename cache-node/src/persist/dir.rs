@@ -55,7 +55,9 @@ impl Dir {
     /// files one owner or one mode.
     pub(super) fn check_new_file(&self, name: &str) -> io::Result<()> {
         let found = self.file(name, OFlags::empty())?.metadata()?;
-        let (owner, own, mode) = (found.uid(), geteuid().as_raw(), found.mode() & 0o777);
+        let owner = found.uid();
+        let own = geteuid().as_raw();
+        let mode = found.mode() & 0o777;
         if owner != own {
             return Err(io::Error::other(format!(
                 "its file system gives new files to user {owner}, and the node runs as user {own}; run the node as user {owner}, or use another volume"

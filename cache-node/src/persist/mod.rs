@@ -44,7 +44,7 @@ use shard_files::ShardFiles;
 use superblock::{BYTES_MAX, Superblock};
 
 pub(crate) const SUPERBLOCK: &str = "superblock";
-/// The name of the stamp file, which `folders` reads and writes.
+/// The name of the stamp file, which `directories` reads and writes.
 pub(crate) const CONTENTS: &str = "contents";
 const SUPERBLOCK_NEW: &str = "superblock.new";
 /// The name of the marker file that exists while a node is serving. If startup finds it without a superblock,

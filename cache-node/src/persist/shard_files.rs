@@ -57,8 +57,10 @@ impl<'d> ShardFiles<'d> {
         let mut tables = self.dir.create(&self.tables)?;
         tables.write_all(&image.tables)?;
         tables.sync_all()?;
-        let (tables_bytes, tables_sum) = (image.tables.len() as u64, xxh3_64(&image.tables));
-        let (mut sum, mut frames_bytes) = (Xxh3::new(), 0);
+        let tables_bytes = image.tables.len() as u64;
+        let tables_sum = xxh3_64(&image.tables);
+        let mut sum = Xxh3::new();
+        let mut frames_bytes = 0;
         let mut look = |piece: &[u8]| {
             sum.update(piece);
             frames_bytes += piece.len() as u64;
@@ -93,7 +95,8 @@ impl<'d> ShardFiles<'d> {
         attempt: Attempt,
         reader: &ShardReader<'_>,
     ) -> Result<RestoredShard, Refusal> {
-        let (tables, kind) = (self.read_tables(entry)?, formats::tables(format));
+        let tables = self.read_tables(entry)?;
+        let kind = formats::tables(format);
         let mut sum = Xxh3::new();
         let mut shard = if self.in_memory {
             let file = MappedFile::new(self.dir.open_file(&self.frames)?)?;

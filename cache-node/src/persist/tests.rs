@@ -493,7 +493,8 @@ fn a_start_that_ends_while_it_reads_leaves_all_items_to_the_next_on_a_disk_and_o
 #[test]
 fn a_file_that_a_later_start_would_refuse_is_noticed_when_it_is_new() {
     let scratch = TempDir::new().unwrap();
-    let (dir, path) = (Dir::open(scratch.path()).unwrap(), scratch.path().join("new"));
+    let dir = Dir::open(scratch.path()).unwrap();
+    let path = scratch.path().join("new");
     dir.create("new").unwrap();
     assert!(dir.check_new_file("new").is_ok());
     fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
@@ -522,7 +523,8 @@ fn no_restart_discards_items_for_the_age_of_their_store() {
         for at in [5, 10, 20].map(|years| later(years * YEAR)) {
             let (store, directory) = start(&path, at);
             assert_eq!((directory.restored.outcome, held(&store, at)), ("warm", ITEMS));
-            let (key, now) = (store.lookup(b"lock"), store.seconds(at));
+            let key = store.lookup(b"lock");
+            let now = store.seconds(at);
             let lock = NewItem {
                 expires: Some(Seconds(now.0 + 5)),
                 ..NewItem::new(b"held")
@@ -636,7 +638,8 @@ fn assert_large_values_outlive_their_segments(store: &Store, now: Seconds) {
             });
             assert!(found == stored(large).0, "{key}");
         }
-        let (key, value) = (format!("new:{number}"), [0; 1000]);
+        let key = format!("new:{number}");
+        let value = [0; 1000];
         let put = |_old: Option<Item<'_>>| (Change::Put(NewItem::new(&value)), ());
         store
             .update(store.lookup(key.as_bytes()), now, Read::Plain, &value, put)

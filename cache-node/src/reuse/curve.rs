@@ -132,7 +132,8 @@ impl Curve {
                 let shift = factor.log2() * BUCKETS_PER_DOUBLING;
                 for ((bucket, today), at) in buckets.iter().zip(&rates).zip(0_u32..) {
                     let at = (f64::from(at) - shift).max(0.0);
-                    let (near, far) = (rates[index(at)], rates[index(at + 1.0)]);
+                    let near = rates[index(at)];
+                    let far = rates[index(at + 1.0)];
                     let change = near + (far - near) * at.fract() - today;
                     // A higher predicted hit rate turns some of the bucket's misses into hits, and a lower
                     // one turns some of its hits into misses.
@@ -181,7 +182,8 @@ fn never_rising(rates: impl Iterator<Item = (f64, f64)>) -> Vec<f64> {
         let mut count = 1;
         while let Some(before) = pools.pop_if(|before| before.0 < rate) {
             rate = (before.0 * before.1 + rate * weight) / (before.1 + weight);
-            (weight, count) = (weight + before.1, count + before.2);
+            weight += before.1;
+            count += before.2;
         }
         pools.push((rate, weight, count));
     }

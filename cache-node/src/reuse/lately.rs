@@ -36,7 +36,8 @@ impl Lately {
     }
 
     pub(super) fn misses(&self, capacity_bytes: f64, factors: &[f64]) -> Option<Misses> {
-        let (mut sum, mut seconds) = (Curve::new(), 0.0);
+        let mut sum = Curve::new();
+        let mut seconds = 0.0;
         for (number, (step, length)) in self.0.iter().enumerate() {
             if number >= self.0.len() / 2 && sum.seen >= GETS_WANTED {
                 break;
@@ -62,9 +63,12 @@ mod tests {
 
     #[test]
     fn the_first_fill_does_not_count_and_distances_give_the_misses_of_other_sizes() {
-        let (mut lately, mut fill, mut steady) = (Lately::default(), Curve::new(), Curve::new());
+        let mut lately = Lately::default();
+        let mut fill = Curve::new();
+        let mut steady = Curve::new();
         for get in 0..2_000 {
-            let (distance, standing) = (f64::from(get) * 1e5, Standing::New);
+            let distance = f64::from(get) * 1e5;
+            let standing = Standing::New;
             fill.count(1.0, false, None);
             steady.count(1.0, distance < 1e8, Some(Reread { distance, standing }));
         }

@@ -284,7 +284,8 @@ impl Reuse {
         let mut sampled = self.sampled.lock();
         sampled.capacity_bytes = capacity_bytes;
         if sampled.refreshed_at == 0 {
-            (sampled.refreshed_at, sampled.decayed_at) = (now, now);
+            sampled.refreshed_at = now;
+            sampled.decayed_at = now;
         }
         let seconds = now.saturating_sub(sampled.refreshed_at) as f64;
         sampled.refreshed_at = now;
@@ -336,7 +337,8 @@ impl Reuse {
             Period::Hour => (&sampled.hour, &sampled.prefixes[..]),
             Period::Minute => (&minute, &[][..]),
         };
-        let (capacity, seconds) = (sampled.capacity_bytes, all.seconds.max(1.0));
+        let capacity = sampled.capacity_bytes;
+        let seconds = all.seconds.max(1.0);
         if all.curve.seen < GETS_MIN || capacity <= 0.0 || all.gets < 1.0 {
             return None;
         }
@@ -402,12 +404,14 @@ impl Sampled {
     /// position `place`.
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
     fn since(&self, place: usize, size: u32) -> f64 {
-        let (mut before, mut at) = (0, place + 1);
+        let mut before = 0;
+        let mut at = place + 1;
         while at > 0 {
             before += self.tree[at];
             at &= at - 1;
         }
-        let (mut all, mut at) = (0, PLACES);
+        let mut all = 0;
+        let mut at = PLACES;
         while at > 0 {
             all += self.tree[at];
             at &= at - 1;
@@ -496,8 +500,11 @@ mod tests {
             .0
             .store(u32::MAX / 8, std::sync::atomic::Ordering::Relaxed);
         let mut rng = SmallRng::seed_from_u64(7);
-        let (zipf, value) = (Zipf::new(100_000.0, 0.9).unwrap(), [0; 200]);
-        let (mut gets, mut hits, mut reported) = (0_u32, 0_u32, (0, 0));
+        let zipf = Zipf::new(100_000.0, 0.9).unwrap();
+        let value = [0; 200];
+        let mut gets = 0_u32;
+        let mut hits = 0_u32;
+        let mut reported = (0, 0);
         for number in 1..=400_000_u64 {
             let group = ["a", "b"][usize::from(rng.random_bool(0.1))];
             let key = format!("{group}:{}", zipf.sample(&mut rng));
@@ -530,7 +537,8 @@ mod tests {
             }
         }
         let forecast = reuse.forecast(Period::Hour, factors).unwrap();
-        let (all, prefix) = (forecast.misses[0], &forecast.prefixes[0]);
+        let all = forecast.misses[0];
+        let prefix = &forecast.prefixes[0];
         assert_eq!(prefix.0, b"a:", "{forecast:?}");
         // Prefix `a:` gets 90 % of the requests, but a smaller share of the misses: each `b:` key is
         // requested less often.

@@ -239,7 +239,8 @@ impl BinarySession {
 /// Serves GET and its variants.
 #[inline]
 fn read(cx: &Context<'_>, tag: Tag, key: Key<'_>, touch: Option<Exptime>, out: &mut BytesMut) {
-    let (key, before) = (key.as_bytes(), out.len());
+    let key = key.as_bytes();
+    let before = out.len();
     let visit = |item: &Item<'_>| {
         encode::value_header(out, tag, item.cas(), item.flags, key, item.value.len());
         cx.append_value(item, out);

@@ -59,7 +59,8 @@ pub(super) fn report(cx: &Context<'_>, key: &[u8], action: impl FnOnce() -> Acti
 
 #[cold]
 fn report_observed(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outcome) {
-    let (watchers, prefixes) = (&cx.node.watchers, &cx.node.prefixes);
+    let watchers = &cx.node.watchers;
+    let prefixes = &cx.node.prefixes;
     let found = outcome.found.map(|found| found.len);
     watchers.publish(&Event::Fetched {
         key,
@@ -93,7 +94,9 @@ fn report_observed(cx: &Context<'_>, key: &[u8], action: Action, outcome: &Outco
         }
         Action::Delete { command } => {
             prefixes.count(key, Use::Delete);
-            if let Some(len) = found.filter(|_| outcome.status == Status::Done) {
+            if let Some(len) = found
+                && outcome.status == Status::Done
+            {
                 watchers.publish(&Event::Deleted { key, command, len });
             }
         }

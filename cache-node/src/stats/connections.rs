@@ -39,14 +39,13 @@ impl Connections {
 
     /// Lists the next few clients. Returns `false` after the last.
     pub(crate) fn go_on(&mut self, node: &Node, out: &mut BytesMut) -> bool {
-        let (now, slots) = (
-            node.store.seconds(node.now()),
-            self.slot..self.slot + CLIENTS_AT_ONCE,
-        );
+        let now = node.store.seconds(node.now());
+        let slots = self.slot..self.slot + CLIENTS_AT_ONCE;
         let clients = &node.workers[self.worker].clients;
         self.slot = slots.end;
         if !clients.for_each_in(slots, |_slot, client| connection(client, self.asking, now, out)) {
-            (self.worker, self.slot) = (self.worker + 1, 0);
+            self.worker += 1;
+            self.slot = 0;
         }
         self.worker < node.workers.len()
     }

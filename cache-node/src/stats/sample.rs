@@ -30,7 +30,8 @@ pub(crate) fn sample<'w>(
     let Some(numbers) = words.map(number).collect::<Option<Vec<u64>>>() else {
         return false;
     };
-    let (sample, mut lines) = (&node.miss_reasons.sample, Lines::new(out));
+    let sample = &node.miss_reasons.sample;
+    let mut lines = Lines::new(out);
     let small = |number| u32::try_from(number).unwrap_or(u32::MAX);
     match (group, &numbers[..]) {
         (b"findings", [_, ..]) => {

@@ -161,11 +161,13 @@ impl Store {
     /// Copies the items in memory to flash at shutdown, the most often read first. The store must no longer
     /// be in use.
     ///
-    /// Copying ends after the time `patience`, or when more items would overwrite the first ones.
+    /// Copying ends after `timeout`, or when more items would overwrite the first ones.
     pub(crate) fn write_to_flash(&self, now: Seconds, timeout: Duration) -> Copied {
-        let (watch, mut copied) = (Stopwatch::start(), Copied::default());
+        let watch = Stopwatch::start();
+        let mut copied = Copied::default();
         let Some(tier) = &self.tier else { return copied };
-        let (flash, memory) = (tier.drives.figures(), self.counters());
+        let flash = tier.drives.figures();
+        let memory = self.counters();
         let mean_bytes = memory.item_bytes / memory.items.max(1) + RECORD_BYTES;
         let needed_bytes = memory.items.saturating_sub(flash.copies) * mean_bytes;
         // If these writes will overwrite the oldest flash records, write often-read items again even if they

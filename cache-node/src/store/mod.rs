@@ -361,7 +361,7 @@ impl Store {
                 visitor.visit(index, Some(placeholder));
                 continue;
             }
-            let near = spot.near.filter(|_| intact);
+            let near = if intact { spot.near } else { None };
             match shard.seek(spot.line, near, key, now.0, true) {
                 LookupOutcome::Alive(found) => {
                     if shard.is_long(&found).is_some() {

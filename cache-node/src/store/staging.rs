@@ -180,7 +180,8 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         match &self.old {
             PreviousItem::Cell(bytes) => self.staging.push(bytes, now)?,
             PreviousItem::Pieces(pin) => {
-                let (mut offset, mut step) = (0, Vec::with_capacity(STEP_BYTES));
+                let mut offset = 0;
+                let mut step = Vec::with_capacity(STEP_BYTES);
                 loop {
                     let shard = pin.lock.lock();
                     let Some(chunk) = shard.chunks(pin.row, offset).next() else {

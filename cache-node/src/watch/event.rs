@@ -59,7 +59,8 @@ impl Event<'_> {
     /// Formats the event as a `watch` log line, with the Unix time `at` and the sequence number `number`.
     pub(super) fn line(&self, at: Duration, number: u64) -> Vec<u8> {
         let mut line = Vec::with_capacity(256);
-        let (seconds, micros) = (at.as_secs(), at.subsec_micros());
+        let seconds = at.as_secs();
+        let micros = at.subsec_micros();
         // Writing to memory cannot fail.
         let _infallible = write!(line, "ts={seconds}.{micros} gid={number} type=");
         let _infallible = match self {

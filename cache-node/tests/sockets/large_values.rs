@@ -39,7 +39,8 @@ fn assert_value(client: &mut TcpStream, key: &str, flags: u32, value: &[u8]) {
 
 #[test]
 fn each_storage_command_treats_a_large_value_like_a_small_one() {
-    let (node, noise) = (start(&["-t", "1"]), noise());
+    let node = start(&["-t", "1"]);
+    let noise = noise();
     let (mut client, mut other) = (node.connect(), node.connect());
     // The line, the reply, and which request's value and flags the item has afterwards.
     let steps = [
@@ -87,8 +88,10 @@ fn each_storage_command_treats_a_large_value_like_a_small_one() {
 
 #[test]
 fn a_pipeline_of_large_binary_sets_is_stored() {
-    let (node, noise) = (start(&["-t", "1"]), noise());
-    let (mut client, lens) = (node.connect(), [900_000, 20_000, 200_000, 5, 100_000]);
+    let node = start(&["-t", "1"]);
+    let noise = noise();
+    let mut client = node.connect();
+    let lens = [900_000, 20_000, 200_000, 5, 100_000];
     let mut requests = Vec::new();
     for (key, len) in (b'a'..).zip(lens) {
         // A quiet set with flags of 9, no expiry and a key of one byte.
@@ -153,12 +156,17 @@ fn check_any(client: &mut BufReader<TcpStream>, noise: &[u8], rng: &mut SmallRng
 
 #[test]
 fn readers_get_whole_values_while_other_threads_replace_them_and_move_their_pieces() {
-    let (node, noise, is_over) = (start(&["-t", "3", "-m", "8"]), noise(), AtomicBool::new(false));
-    let (node, noise, is_over) = (&node, &noise[..], &is_over);
+    let node = start(&["-t", "3", "-m", "8"]);
+    let noise = noise();
+    let is_over = AtomicBool::new(false);
+    let node = &node;
+    let noise = &noise[..];
+    let is_over = &is_over;
     std::thread::scope(|threads| {
         for seed in 0..3 {
             threads.spawn(move || {
-                let (mut client, mut rng) = (BufReader::new(node.connect()), SmallRng::seed_from_u64(seed));
+                let mut client = BufReader::new(node.connect());
+                let mut rng = SmallRng::seed_from_u64(seed);
                 let mut hits = 0;
                 while !is_over.load(Ordering::Relaxed) {
                     hits += check_any(&mut client, noise, &mut rng);
@@ -189,10 +197,8 @@ fn readers_get_whole_values_while_other_threads_replace_them_and_move_their_piec
 #[test]
 fn a_crowd_that_reads_short_values_keeps_no_replies_in_the_node() {
     const READERS: usize = 300;
-    let (node, noise) = (
-        start(&["-t", "1", "-m", "8", "--connection-memory", "2MiB"]),
-        noise(),
-    );
+    let node = start(&["-t", "1", "-m", "8", "--connection-memory", "2MiB"]);
+    let noise = noise();
     let mut first = node.connect();
     ask(
         &mut first,

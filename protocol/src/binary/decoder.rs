@@ -215,7 +215,11 @@ impl RequestDecoder {
         Step::Reject {
             tag,
             status: Status::TooLarge,
-            outdated: Key::new(key).ok().filter(|_| mode == SetMode::Set),
+            outdated: if mode == SetMode::Set {
+                Key::new(key).ok()
+            } else {
+                None
+            },
             consumed,
         }
     }

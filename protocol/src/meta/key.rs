@@ -73,11 +73,10 @@ impl<'a> MetaKey<'a> {
         }
         let len = key.len().div_ceil(3) * 4;
         let too_long = KeyError::TooLong { len };
-        let wire = scratch
-            .0
-            .get_mut(..len)
-            .filter(|_| len <= Key::MAX_LEN)
-            .ok_or(too_long)?;
+        if len > Key::MAX_LEN {
+            return Err(too_long);
+        }
+        let wire = scratch.0.get_mut(..len).ok_or(too_long)?;
         STANDARD
             .encode_slice(key.as_bytes(), wire)
             .map_err(|_too_small| too_long)?;
@@ -224,7 +223,8 @@ mod tests {
             for byte in [b'k', b' ', b'\n', b'\r', 0, 0xff] {
                 let bytes = vec![byte; len];
                 let key = Key::new(&bytes).unwrap();
-                let (mut wire, mut decoded) = (Base64Scratch::new(), KeyScratch::new());
+                let mut wire = Base64Scratch::new();
+                let mut decoded = KeyScratch::new();
                 match MetaKey::sendable(key, &mut wire) {
                     Ok(meta) => {
                         assert_eq!(meta.decode(&mut decoded), key);

@@ -8,7 +8,9 @@ use crate::limits::RequestLimits;
 /// ends inside a request.
 fn frames(input: &[u8], limits: RequestLimits, cut: Cut) -> (Vec<String>, bool) {
     let mut decoder = RequestDecoder::new(limits);
-    let (mut found, mut start, mut awaited) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut start = 0;
+    let mut awaited = 0;
     for end in cut.ends(input.len()) {
         loop {
             let bytes = &input[start..end];

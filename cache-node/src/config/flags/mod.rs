@@ -320,7 +320,9 @@ impl Flags {
         if listen.is_some() || port.is_some() || unix_socket.is_some() {
             // An address on the command line replaces all address settings of the file, including the port
             // and the Unix socket.
-            (file.listen, file.port, file.unix_socket) = (None, None, None);
+            file.listen = None;
+            file.port = None;
+            file.unix_socket = None;
         }
         let mut settings = file;
         settings

@@ -136,7 +136,8 @@ fn lines(text: &str) -> Result<Vec<Given>, SyntaxError> {
             continue;
         }
         if line.starts_with('-') {
-            let (name, values) = (String::new(), vec![line.to_owned()]);
+            let name = String::new();
+            let values = vec![line.to_owned()];
             all.push(Given {
                 name,
                 values,
@@ -151,9 +152,9 @@ fn lines(text: &str) -> Result<Vec<Given>, SyntaxError> {
         let (name, rest) = line.split_at(end);
         let rest = rest.trim_start();
         let value = rest.strip_prefix([':', '=']).unwrap_or(rest).trim();
-        let name = match parent.filter(|_| is_inner) {
-            Some(parent) => format!("{}.{}", all[parent].name, unquoted(name)),
-            None => unquoted(name).to_owned(),
+        let name = match parent {
+            Some(parent) if is_inner => format!("{}.{}", all[parent].name, unquoted(name)),
+            _ => unquoted(name).to_owned(),
         };
         if !is_inner {
             parent = value.is_empty().then_some(all.len());

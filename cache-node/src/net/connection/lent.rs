@@ -26,7 +26,8 @@ impl<S: Socket> Connection<'_, S> {
         task: &mut task::Context<'_>,
         scratch: &mut Buffers,
     ) -> Poll<io::Result<()>> {
-        let (output, mut bytes_max) = (&mut scratch.output, usize::MAX);
+        let output = &mut scratch.output;
+        let mut bytes_max = usize::MAX;
         let limit_bytes = self.node.connection_memory.limit_bytes();
         while let Some(long) = scratch
             .kept
@@ -44,7 +45,8 @@ impl<S: Socket> Connection<'_, S> {
                 .bytes(limit_bytes, self.node.config.threads)
                 .min(bytes_max);
             long.copy_part(&self.node.store, bytes, output);
-            let (written, offered) = (self.send_some(task, output), output.len());
+            let written = self.send_some(task, output);
+            let offered = output.len();
             output.clear();
             let written = ready!(written)?;
             long.note_sent(written);

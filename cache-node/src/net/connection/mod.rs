@@ -554,7 +554,8 @@ impl<S: Socket> Connection<'_, S> {
     /// Reads from the socket. A long partial request continues in the connection's own buffer `rest`.
     /// Otherwise all input goes to the thread's buffer.
     fn read(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
-        let (rest, input) = (&mut scratch.kept.rest, &mut scratch.input);
+        let rest = &mut scratch.kept.rest;
+        let input = &mut scratch.input;
         let is_short = self.node.connection_memory.is_short();
         if rest.len() > REST_COPY_BYTES || is_short && rest.len() == REST_COPY_BYTES {
             return self.read_long(task, scratch);
@@ -597,9 +598,11 @@ impl<S: Socket> Connection<'_, S> {
     /// Reads more of a long request, once there is room for all of it.
     #[cold]
     fn read_long(&mut self, task: &mut task::Context<'_>, scratch: &mut Buffers) -> Poll<io::Result<usize>> {
-        let (rest, missing) = (&mut scratch.kept.rest, scratch.kept.missing_bytes);
+        let rest = &mut scratch.kept.rest;
+        let missing = scratch.kept.missing_bytes;
         self.short_reads = self.short_reads.saturating_sub(1);
-        let (memory, least) = (&self.node.connection_memory, missing + SMALL_STEP_BYTES);
+        let memory = &self.node.connection_memory;
+        let least = missing + SMALL_STEP_BYTES;
         let wanted = least.max(READ_BYTES);
         ready!(self.reserve(task, rest.len() + wanted));
         if rest.room().len() < wanted {
@@ -750,7 +753,8 @@ impl<S: Socket> Connection<'_, S> {
             let written = ready!(self.send_some(task, &kept.unsent))?;
             kept.unsent.advance(written);
         }
-        (kept.unsent, kept.unsent_allocated) = (BytesMut::new(), 0);
+        kept.unsent = BytesMut::new();
+        kept.unsent_allocated = 0;
         Poll::Ready(Ok(()))
     }
 
@@ -826,10 +830,8 @@ impl<S: Socket> Connection<'_, S> {
             self.doing = AfterFlush::Serving;
             return Poll::Ready(Ok(None));
         };
-        let (fed, is_endless) = (
-            feed.go_on(self.node, &mut scratch.output, task.waker()),
-            feed.is_endless(),
-        );
+        let fed = feed.go_on(self.node, &mut scratch.output, task.waker());
+        let is_endless = feed.is_endless();
         self.send(task, scratch)?;
         self.note_progress(0);
         match fed {
@@ -928,7 +930,8 @@ impl Buffers {
 
     #[cold]
     fn keep_some(&mut self, additional: usize) {
-        let (input, rest) = (&mut self.input, &mut self.kept.rest);
+        let input = &mut self.input;
+        let rest = &mut self.kept.rest;
         if rest.is_empty() {
             if input.is_empty() {
                 // The request that needed its own buffer has been served, so free that buffer.

@@ -28,7 +28,8 @@ impl<S: Socket> Connection<'_, S> {
     #[cold]
     pub(super) fn begin_upload(&mut self, scratch: &mut Buffers, missing: usize) -> AfterFlush {
         self.fit_socket(missing);
-        let (store, input) = (&self.node.store, scratch.pending());
+        let store = &self.node.store;
+        let input = scratch.pending();
         let now = store.seconds(self.node.now());
         let begun = self.session.detach(input, missing).and_then(|request| {
             let mut upload = store.begin_upload(store.lookup(&request.key), request.value.len(), now)?;

@@ -275,7 +275,8 @@ impl<'n> Rounds<'n> {
             is_woken: AtomicBool::new(false),
             is_ended: AtomicBool::new(false),
         });
-        let (client, to_end) = (registration.client(), Arc::clone(&own));
+        let client = registration.client();
+        let to_end = Arc::clone(&own);
         let end = move || {
             to_end.is_ended.store(true, Ordering::Release);
             to_end.wake_by_ref();

@@ -155,7 +155,9 @@ impl Dump {
             }
         }
         // A segment of flash may hold only one item, and the router must hear that the list goes on.
-        if let Some(selected) = self.selected.as_mut().filter(|_| self.walk.is_done()) {
+        if let Some(selected) = self.selected.as_mut()
+            && self.walk.is_done()
+        {
             selected.report(1, out);
         }
         if let Some(progress) = progress {

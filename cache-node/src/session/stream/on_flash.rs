@@ -66,7 +66,8 @@ impl OnFlash {
             (Some(pieces), _) => pieces,
             (None, None) => return Poll::Ready(None),
             (None, Some(drives)) => {
-                let (drives, (sender, pieces)) = (Arc::clone(drives), channel(PIECES_WAITING));
+                let drives = Arc::clone(drives);
+                let (sender, pieces) = channel(PIECES_WAITING);
                 let reader = thread::Builder::new().name("flash-list".to_owned());
                 if let Err(error) = reader.spawn(move || read(&drives, &sender)) {
                     return Poll::Ready(Some(Err(error)));

@@ -55,7 +55,9 @@ impl Sizes {
                 None => _ = write!(out, "STAT {size} {count}\r\n"),
             }
         }
-        if let Some(tag) = binary.filter(|_| counts.is_empty()) {
+        if let Some(tag) = *binary
+            && counts.is_empty()
+        {
             encode::done(out, tag, 0);
             return StreamProgress::Done;
         }

@@ -71,7 +71,8 @@ impl History<'_> {
         let mut lines = reply.lines();
         while let Some(words) = lines.next().and_then(|line| line.strip_prefix("VALUE ")) {
             let words: Vec<u64> = words.split(' ').map(|word| word.parse().unwrap()).collect();
-            let (key, seed) = (u32::try_from(words[0]).unwrap(), self.seed);
+            let key = u32::try_from(words[0]).unwrap();
+            let seed = self.seed;
             assert!(
                 lines.next() == Some(&self.found(key).value),
                 "seed {seed}: key {key} has an old value"

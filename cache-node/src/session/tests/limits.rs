@@ -145,7 +145,8 @@ fn any_ring(rng: &mut SmallRng) -> Value {
 
 #[test]
 fn any_selection_is_answered_once_and_leaves_no_memory() {
-    let (mut talk, mut served) = (Talk::with(|config| config.connection_memory_bytes = 4 << 20), 0);
+    let mut talk = Talk::with(|config| config.connection_memory_bytes = 4 << 20);
+    let mut served = 0;
     for seed in 0..1000 {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let mut selection = match rng.random_range(0..3) {
@@ -254,7 +255,8 @@ fn long_commands_answer_in_short_pieces_and_many_together_take_no_longer() {
         "stats detail dump",
     ]
     .map(&mut order);
-    let (node, mut out) = (&talk.node, BytesMut::new());
+    let node = &talk.node;
+    let mut out = BytesMut::new();
     let begin = |order, out: &mut BytesMut| Session::default().begin_stream(order, node, out);
     let pieces = |mut stream: ReplyStream<'_>| {
         let mut out = BytesMut::new();

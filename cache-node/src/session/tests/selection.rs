@@ -51,9 +51,11 @@ fn the_count_of_examined_keys_keeps_up_with_the_listed_ones() {
 #[test]
 fn forgotten_items_never_return_and_later_ones_stay() {
     for seed in 0..12 {
-        let (directory, mut rng) = (tempfile::tempdir().unwrap(), SmallRng::seed_from_u64(seed));
+        let directory = tempfile::tempdir().unwrap();
+        let mut rng = SmallRng::seed_from_u64(seed);
         let start = || try_start(config(directory.path()), START, &Arc::default()).unwrap();
-        let (mut talk, mut model) = (start(), BTreeMap::new());
+        let mut talk = start();
+        let mut model = BTreeMap::new();
         for step in 0..1500 {
             let prefix = ["a", "ab", "b"][rng.random_range(0..3)];
             let key = format!("{prefix}{}", rng.random_range(0..20));

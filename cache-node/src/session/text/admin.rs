@@ -122,7 +122,8 @@ fn run(cx: &Context<'_>, command: &Admin<'_>, out: &mut BytesMut) -> Option<Next
         .args
         .split(|byte| *byte == b' ')
         .filter(|word| !word.is_empty());
-    let (first, second) = (words.next(), words.next());
+    let first = words.next();
+    let second = words.next();
     match command.verb {
         AdminVerb::Shutdown => return shutdown(cx, first, out),
         AdminVerb::CacheMemlimit => cache_memlimit(cx, first, out),

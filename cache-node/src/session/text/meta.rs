@@ -390,7 +390,7 @@ fn answer_with(
         Status::NotStored => Code::Ns,
         failure => return out.extend_from_slice(failure_line(failure)),
     };
-    let value = value.filter(|_| code == Code::Hd);
+    let value = if code == Code::Hd { value } else { None };
     match value {
         Some(value) => encode::begin_value(out, value.len()),
         None => encode::begin_reply(out, code),

@@ -185,7 +185,8 @@ impl<'b> Replies<'b, '_> {
     /// Looks up a key on flash after a miss in memory, and queues a read of its record if needed. The key's
     /// shard must be locked.
     fn on_flash(&self, index: usize) -> Option<(Place, Fetched<'b>)> {
-        let (key, (store, fetches, _at)) = (self.lookups[index], self.flash?);
+        let key = self.lookups[index];
+        let (store, fetches, _at) = self.flash?;
         let place = store.find_on_flash(key.key)?;
         Some((place, fetches.get(key, place)))
     }
@@ -198,7 +199,8 @@ impl<'b> Replies<'b, '_> {
             None | Some((_, Fetched::Unreadable)) => self.answer(index, None),
             Some((_place, Fetched::NotYet)) => self.stopped = Some(index),
             Some((place, Fetched::Record(record))) if record.value().len() > LONG_RECORD_BYTES => {
-                (self.stopped, self.long) = (Some(index), Some((index, place, record)));
+                self.stopped = Some(index);
+                self.long = Some((index, place, record));
             }
             Some((place, Fetched::Record(record))) => self.answer_record(index, place, record),
         }
@@ -292,7 +294,8 @@ pub(super) fn one_by_one(cx: &Context<'_>, get: &Get<'_>, skip: usize, out: &mut
         if cx.replies.is_reached(out) {
             return Some(number);
         }
-        let (key, before) = (key.as_bytes(), out.len());
+        let key = key.as_bytes();
+        let before = out.len();
         let visit = |item: &Item<'_>| value(cx, out, key, item, get.with_cas);
         let outcome = match get.touch {
             Some(exptime) => execute::touch(cx, key, exptime, read, visit),

@@ -106,7 +106,8 @@ impl Command {
 
 impl State {
     fn prepare_in_thread(&mut self, text: Text) -> Result<Next, Refusal> {
-        let ((sender, result), (running, ended)) = (oneshot::channel(), oneshot::channel());
+        let (sender, result) = oneshot::channel();
+        let (running, ended) = oneshot::channel();
         let prepare = move || {
             let _client_is_gone = sender.send(text.prepare());
             drop(running);

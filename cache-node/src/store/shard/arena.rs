@@ -168,7 +168,8 @@ impl Arena {
             let Some(frame) = self.free.get(self.released).filter(|_frame| is_over) else {
                 return false;
             };
-            let ((extent, offset), len) = (self.split(self.start_of(*frame)), self.frame_bytes());
+            let (extent, offset) = self.split(self.start_of(*frame));
+            let len = self.frame_bytes();
             // Locked memory (`-k`) stays with the process.
             let _stays = self.extents[extent].release(offset..offset + len);
             self.released += 1;
@@ -311,14 +312,16 @@ impl Arena {
         let mut parts: ArrayVec<&mut [u8], N> = ranges.iter().map(|_range| Default::default()).collect();
         let mut extents = self.extents.iter_mut().enumerate();
         // What is left of an extent after the last range, and its position.
-        let (mut rest, mut pos): (&mut [u8], _) = (&mut [], 0);
+        let mut rest: &mut [u8] = &mut [];
+        let mut pos = 0;
         for (range, number) in by_pos {
             if range.start >= pos + rest.len() {
                 let wanted = range.start >> self.extent_shift;
                 let (_wanted, extent) = extents
                     .find(|(number, _extent)| *number == wanted)
                     .expect("the extent exists");
-                (rest, pos) = (extent, wanted << self.extent_shift);
+                rest = extent;
+                pos = wanted << self.extent_shift;
             }
             (parts[number], rest) = rest[range.start - pos..].split_at_mut(range.len());
             pos = range.end;
@@ -343,7 +346,8 @@ impl Arena {
 
     /// Copies `len` bytes from one arena position to another. The ranges must not overlap.
     pub(super) fn copy(&mut self, from: usize, to: usize, len: usize) {
-        let ((from_extent, from), (to_extent, to)) = (self.split(from), self.split(to));
+        let (from_extent, from) = self.split(from);
+        let (to_extent, to) = self.split(to);
         if from_extent == to_extent {
             let extent = &mut self.extents[from_extent];
             extent.copy_within(from..from + len, to);

@@ -160,7 +160,8 @@ mod tests {
         let tags: [u16; SLOTS] = [0, 1, 0x3fff, 7, 7, 0x2000, 1, 0x1fff, 0x3fff, 7];
         let mut line = [0; LINE_BYTES];
         for ((slot, &tag), loc) in tags.iter().enumerate().zip(1..) {
-            let (hash, freq) = (u64::from(tag) << (64 - TAG_BITS), [0, 3, 1, 2][slot % 4]);
+            let hash = u64::from(tag) << (64 - TAG_BITS);
+            let freq = [0, 3, 1, 2][slot % 4];
             set_entry(&mut line, slot, Entry::new(hash, Location(loc), freq));
         }
         set_next(&mut line, u32::MAX);

@@ -70,7 +70,8 @@ impl Shard {
 
     /// Removes the forgotten items of `buckets` buckets, starting at `from`. Returns how many, and the next position.
     pub(in crate::store) fn drop_forgotten(&mut self, from: usize, buckets: usize) -> (u64, Option<usize>) {
-        let (mut keys, mut count) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut count = 0;
         let next = self.index.scan(&self.arena, from, buckets, |_slot, loc| {
             let key = key_of(&self.arena, loc);
             if self.is_forgotten(key) {

@@ -112,7 +112,8 @@ impl Ghosts {
     /// for the first miss after the eviction.
     #[inline]
     pub(super) fn count(&self, arena: &mut Arena, bucket: usize, hash: u64) -> Option<Ghost> {
-        let (ghost, ghosts) = (self.find(arena, bucket, hash)?, self.read(arena, bucket));
+        let ghost = self.find(arena, bucket, hash)?;
+        let ghosts = self.read(arena, bucket);
         let counted = COUNTED << (ghost.age * 16);
         self.write(arena, bucket, ghosts | counted);
         (ghosts & counted == 0).then_some(ghost)

@@ -123,14 +123,16 @@ impl Heap {
 
     /// Turns a piece into a hole.
     pub(super) fn free(&mut self, arena: &mut Arena, piece: Span) {
-        let (mut hole, frame) = (piece, arena.frame_of(piece.pos));
+        let mut hole = piece;
+        let frame = arena.frame_of(piece.pos);
         // One search finds both neighbours.
         let nearby = self.by_start.range(..=units(piece.end())).rev().take(2);
         let nearby: ArrayVec<Span, 2> = nearby.map(|(&start, &len)| Span::of_units(start, len)).collect();
         for other in nearby {
             if (other.end() == piece.pos || other.pos == piece.end()) && arena.frame_of(other.pos) == frame {
                 self.remove(other);
-                (hole.pos, hole.bytes) = (hole.pos.min(other.pos), hole.bytes + other.bytes);
+                hole.pos = hole.pos.min(other.pos);
+                hole.bytes += other.bytes;
             }
         }
         if hole.bytes < arena.frame_bytes() {
@@ -190,7 +192,8 @@ impl Heap {
 
     /// Lists a hole that touches no other hole of its frame.
     pub(super) fn insert(&mut self, arena: &Arena, hole: Span) {
-        let (start, len) = (units(hole.pos), units(hole.bytes));
+        let start = units(hole.pos);
+        let len = units(hole.bytes);
         self.by_start.insert(start, len);
         if hole.bytes >= FILLED_BYTES_MIN && self.leaving != Some(arena.frame_of(hole.pos)) {
             self.by_len.insert((len, start));
@@ -199,7 +202,8 @@ impl Heap {
     }
 
     fn remove(&mut self, hole: Span) {
-        let (start, len) = (units(hole.pos), units(hole.bytes));
+        let start = units(hole.pos);
+        let len = units(hole.bytes);
         self.by_start.remove(&start);
         if hole.bytes >= FILLED_BYTES_MIN && self.by_len.remove(&(len, start)) {
             self.usable_bytes -= hole.usable_bytes();
@@ -216,7 +220,8 @@ mod tests {
 
     /// Two frames, each with four pieces.
     fn full() -> (Heap, Arena, Vec<Span>) {
-        let (mut heap, mut arena) = (Heap::default(), Arena::new(FRAME, 2 * FRAME, 2, None));
+        let mut heap = Heap::default();
+        let mut arena = Arena::new(FRAME, 2 * FRAME, 2, None);
         let pieces = std::iter::from_fn(|| {
             heap.take_whole(&arena, QUARTER)
                 .or_else(|| heap.take_frame(&mut arena, QUARTER))

@@ -315,7 +315,8 @@ impl Index {
         self.write_chain(arena, new, &moved);
         entries.clear();
         moved.clear();
-        (self.scratch, self.moved) = (entries, moved);
+        self.scratch = entries;
+        self.moved = moved;
     }
 
     /// Shrinks the index by merging its last bucket into another, if the load is too low. Returns whether it

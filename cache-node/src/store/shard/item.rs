@@ -301,7 +301,9 @@ impl RecordPrefix<'_> {
         header.set(FLAGS, self.flags != 0);
         header.set(CAS, self.cas.is_some());
         header.write(cell);
-        let (flags_at, cas_at, value_at) = (header.flags_at(), header.cas_at(), header.value_at());
+        let flags_at = header.flags_at();
+        let cas_at = header.cas_at();
+        let value_at = header.value_at();
         cell[HEADER_BYTES..flags_at].copy_from_slice(self.key);
         if self.flags != 0 {
             cell[flags_at..cas_at].copy_from_slice(&self.flags.to_le_bytes());

@@ -189,7 +189,8 @@ impl LargeTable {
     /// Appends a value to the end of an eviction queue.
     pub(super) fn line_up(&mut self, row: u32, queue: Queue, turn: u64) {
         let value = self.row_mut(row);
-        (value.queue, value.turn) = (queue, turn);
+        value.queue = queue;
+        value.turn = turn;
         self.queued_bytes[queue as usize] += value.len();
         self.fifos[queue as usize].push(&mut self.rows, row);
     }
@@ -208,7 +209,8 @@ impl LargeTable {
 
     /// Removes a value from its eviction queue.
     pub(super) fn take_out(&mut self, row: u32) {
-        let (queue, len) = (self.row(row).queue, self.row(row).len());
+        let queue = self.row(row).queue;
+        let len = self.row(row).len();
         self.queued_bytes[queue as usize] -= len;
         self.fifos[queue as usize].remove(&mut self.rows, row);
     }

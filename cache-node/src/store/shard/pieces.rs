@@ -118,7 +118,8 @@ impl Shard {
         let first = pieces.partition_point(|piece| piece.end as usize <= offset);
         let mut start = first.checked_sub(1).map_or(0, |last| pieces[last].end as usize);
         pieces[first..].iter().map(move |piece| {
-            let (data, end) = (self.data_pos(*piece), piece.end as usize);
+            let data = self.data_pos(*piece);
+            let end = piece.end as usize;
             let range = data + offset.saturating_sub(start)..data + end - start;
             start = end;
             range
@@ -187,8 +188,11 @@ impl Shard {
         let pieces = &self.large.row(row).pieces;
         let number = pieces.iter().position(|piece| piece.at.pos() == pos)?;
         let start = number.checked_sub(1).map_or(0, |last| pieces[last].end as usize);
-        let (old, end) = (pieces[number], pieces[number].end as usize);
-        let (from, mut offset, mut parts) = (self.data_pos(old), start, Vec::new());
+        let old = pieces[number];
+        let end = pieces[number].end as usize;
+        let from = self.data_pos(old);
+        let mut offset = start;
+        let mut parts = Vec::new();
         while offset < end {
             let Some(span) = self.take_span(row, piece_bytes(end - offset), new_frame) else {
                 self.free_pieces(&parts, start);
@@ -209,7 +213,8 @@ impl Shard {
     /// Frees consecutive pieces of a value. The first begins at the offset `start`.
     pub(super) fn free_pieces(&mut self, pieces: &[Piece], mut start: usize) {
         for piece in pieces {
-            let (pos, end) = (piece.at.pos(), piece.end as usize);
+            let pos = piece.at.pos();
+            let end = piece.end as usize;
             let bytes = if self.log.has(&self.arena, pos) {
                 let header = Header::read(self.arena.tail(pos));
                 self.log.kill(&mut self.arena, pos, header);

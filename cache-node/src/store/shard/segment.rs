@@ -263,7 +263,8 @@ impl Log {
     pub(super) fn free(&mut self, arena: &mut Arena, frame: u32) {
         let row = &mut self.rows[frame as usize];
         debug_assert_eq!(row.live, 0);
-        let (queue, state) = (row.queue, row.state);
+        let queue = row.queue;
+        let state = row.state;
         row.state = State::Unused;
         if state == State::Sealed {
             self.fifos[queue as usize].remove(&mut self.rows, frame);

@@ -84,7 +84,8 @@ impl Tier {
             fetched,
             ..
         } = self.item(record, now)?;
-        let (Attributes { cas, accessed, .. }, value) = (record.attributes(), record.value());
+        let Attributes { cas, accessed, .. } = record.attributes();
+        let value = record.value();
         let size_bytes = item::cell_bytes(record.key().len(), value.len(), flags != 0, true);
         Some(Item {
             flags,

@@ -270,7 +270,8 @@ fn values_of_any_size_fill_the_memory() {
 #[test]
 fn large_values_with_a_time_to_live_give_way_when_their_reads_end() {
     let store = store(4 << 20);
-    let (now, value) = (now(&store), vec![b'v'; 50_000]);
+    let now = now(&store);
+    let value = vec![b'v'; 50_000];
     let mut missed = 0;
     for (set, n) in (0..2).flat_map(|set| (0..2_000).map(move |n| (set, n))) {
         let key = format!("{set}:{}", n % 60);
@@ -342,7 +343,8 @@ fn the_store_knows_how_long_an_item_that_was_in_use_lasts_without_use() {
     }
     assert_eq!(store.idle_eviction_seconds(start), None);
     for n in 0..5_000 {
-        let (key, now) = (format!("read{n}"), later(start, n / ITEMS_PER_SECOND));
+        let key = format!("read{n}");
+        let now = later(start, n / ITEMS_PER_SECOND);
         set(&store, key.as_bytes(), &[b'v'; 1000], now).unwrap();
         get(&store, key.as_bytes(), now);
         get(&store, key.as_bytes(), now);

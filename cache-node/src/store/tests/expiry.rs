@@ -91,14 +91,16 @@ fn times_to_live_are_exact_and_nothing_comes_back_at_any_age() {
     {
         let config = config(4 << 20, true);
         let mut store = Store::new(config.clone(), START);
-        let (born, mut written) = (now(&store), Vec::new());
+        let born = now(&store);
+        let mut written = Vec::new();
         // It keeps its segment in use, so that expired items stay there.
         set(&store, b"forever", b"value", born).unwrap();
         for now in (0..40 * YEAR / step).map(|round| later(born, round * step)) {
             let what = format!("steps of {step} s, {ticks} ticks, restarts: {restarts}, at {now:?}");
             (0..ticks).take_while(|_tick| store.tick(now, 1)).for_each(drop);
             for ttl in [0, 1, 20, 30 * DAY, 3 * YEAR] {
-                let (key, expires) = (format!("{}:{ttl}", now.0), later(now, ttl));
+                let key = format!("{}:{ttl}", now.0);
+                let expires = later(now, ttl);
                 set_until(&store, key.as_bytes(), b"value", Some(expires), now).unwrap();
                 written.push((key, expires));
             }
@@ -114,7 +116,8 @@ fn times_to_live_are_exact_and_nothing_comes_back_at_any_age() {
                 store = restore(&image(&store), &config).unwrap();
             }
             // A scan removes nothing, unlike a get.
-            let (mut alive, mut cursor) = (Vec::new(), Some(crate::store::ScanCursor::default()));
+            let mut alive = Vec::new();
+            let mut cursor = Some(crate::store::ScanCursor::default());
             while let Some(at) = cursor {
                 cursor = store.scan(at, now, &mut |key, item| {
                     alive.extend(

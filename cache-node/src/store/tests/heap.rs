@@ -72,7 +72,8 @@ impl Traffic {
 
     /// The address of the first byte of a value.
     fn place(&self, key: usize) -> Option<usize> {
-        let (key, mut first) = (key.to_le_bytes(), None);
+        let key = key.to_le_bytes();
+        let mut first = None;
         self.store
             .get(self.store.lookup(&key), now(&self.store), Read::Plain, |item| {
                 item?

@@ -39,7 +39,8 @@ pub(super) fn image(store: &Store) -> Image {
     let head = store.head(0);
     let shards = (0..store.shards()).map(|number| {
         let image = store.take_shard(number);
-        let (tables, mut frames) = (image.tables.clone(), Vec::new());
+        let tables = image.tables.clone();
+        let mut frames = Vec::new();
         let mut end = 0;
         let file_bytes = image.leave(|at, piece| {
             assert!(at >= end, "in order");
@@ -121,7 +122,8 @@ fn every_gauge_is_what_it_was_and_every_item_has_its_value_cas_unique_and_expiry
         };
         (0..60_000).map(look_at).collect::<Vec<_>>()
     };
-    let (before, gauges) = (look(&store), store.counters());
+    let before = look(&store);
+    let gauges = store.counters();
     let after = restore(&image(&store), &config).unwrap_or_else(|refused| panic!("{refused:?}"));
     let restored = after.counters();
     assert_eq!(

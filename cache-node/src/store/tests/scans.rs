@@ -27,7 +27,9 @@ fn tidy(store: &Store) {
 fn a_scan_visits_each_lasting_item_while_many_others_come_and_go() {
     let store = store(64 << 20);
     fill(&store, "lasting", 2000);
-    let (mut seen, mut cursor, mut steps) = (BTreeSet::new(), Some(ScanCursor::default()), 0);
+    let mut seen = BTreeSet::new();
+    let mut cursor = Some(ScanCursor::default());
+    let mut steps = 0;
     while let Some(at) = cursor {
         match steps {
             0 | 200 => fill(&store, "passing", 100_000),
@@ -52,7 +54,8 @@ fn a_scan_of_a_store_at_rest_visits_each_item_once() {
     for count in [0, 1, 5000, 33_333] {
         let store = store(64 << 20);
         fill(&store, "key", count);
-        let (mut seen, mut cursor) = (0, Some(ScanCursor::default()));
+        let mut seen = 0;
+        let mut cursor = Some(ScanCursor::default());
         while let Some(at) = cursor {
             cursor = store.scan(at, now(&store), &mut |_key, _item| seen += 1);
         }

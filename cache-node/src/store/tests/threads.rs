@@ -60,7 +60,8 @@ fn number(value: &[u8]) -> u64 {
 }
 
 fn compare_and_add(store: &Store, key: &[u8]) -> bool {
-    let (now, lookup) = (now(store), store.lookup(key));
+    let now = now(store);
+    let lookup = store.lookup(key);
     let (cas, digits) = store.get(lookup, now, Read::WithCas, |item| {
         let item = item.unwrap();
         (
@@ -102,7 +103,8 @@ fn values_are_whole_while_threads_write_read_and_evict() {
         let hits = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..THREADS {
-                let (store, hits) = (&store, &hits);
+                let store = &store;
+                let hits = &hits;
                 scope.spawn(move || {
                     let mut rng = SmallRng::seed_from_u64(seed * 100 + thread);
                     for n in 0..if len_max > 1000 { 1500 } else { 20_000 } {

@@ -11,7 +11,9 @@ impl Shard {
     /// Evicts the oldest value of a queue, or gives it another turn. Returns whether it has left.
     pub(super) fn reclaim_value(&mut self, row: u32, now: u32) -> bool {
         let value = self.large.row(row);
-        let (hash, queue, turn) = (value.hash, value.queue, value.turn);
+        let hash = value.hash;
+        let queue = value.queue;
+        let turn = value.turn;
         let owner = self.owner_of(row).expect("a value in a queue has an item");
         if self.drop_if_gone(&owner, hash, now) {
             return true;
@@ -57,7 +59,8 @@ impl Shard {
     /// Returns the item that a large value belongs to, or `None` if the value is still being written or its
     /// item was removed.
     pub(super) fn owner_of(&self, row: u32) -> Option<FoundItem> {
-        let (value, header) = (self.large.row(row), self.header_of_owner(row)?);
+        let value = self.large.row(row);
+        let header = self.header_of_owner(row)?;
         let near = self.index.entry_of(&self.arena, value.hash, value.head)?;
         Some(FoundItem::new(near, header))
     }

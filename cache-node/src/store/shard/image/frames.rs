@@ -46,7 +46,8 @@ pub(super) fn leave(
     arena: &mut Arena,
     visit: &mut impl FnMut(u64, &mut [u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (frame_bytes, extent_bytes) = (arena.frame_bytes(), arena.extent_bytes());
+    let frame_bytes = arena.frame_bytes();
+    let extent_bytes = arena.extent_bytes();
     let used = used(arena.made, &arena.free);
     let extents = std::mem::take(&mut arena.extents).into_iter();
     let used = used.chunks(extent_bytes / frame_bytes);
@@ -61,7 +62,8 @@ pub(super) fn enter(
     arena: &mut Arena,
     visit: &mut impl FnMut(u64, &mut [u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (frame_bytes, extent_bytes) = (arena.frame_bytes(), arena.extent_bytes());
+    let frame_bytes = arena.frame_bytes();
+    let extent_bytes = arena.extent_bytes();
     let used = used(arena.made, &arena.free);
     for (start, used) in (0..)
         .step_by(extent_bytes)

@@ -132,7 +132,8 @@ pub(super) fn read(
     words.demand(arena.free.iter().all(|&frame| is_frame(frame)) && arena.free.len() <= made as usize)?;
 
     words.part("the table of the index");
-    let (pages, overflow_pages) = (words.list()?, words.list()?);
+    let pages = words.list()?;
+    let overflow_pages = words.list()?;
     words.demand(pages.iter().chain(&overflow_pages).all(|&page| is_frame(page)))?;
     let mut index = Index::of_pages(&arena, pages, overflow_pages);
     index.overflow_made = words.u32()?;
@@ -210,7 +211,8 @@ fn read_heap(words: &mut Reader<'_>, shard: &mut Shard) -> Result<(), Malformed>
     words.demand(heap.frames <= arena.in_use())?;
     let mut free_from = 0;
     for _ in 0..words.len(12)? {
-        let (pos, bytes) = (words.usize()?, words.u32()? as usize);
+        let pos = words.usize()?;
+        let bytes = words.u32()? as usize;
         words.demand((free_from..arena.start_of(arena.made)).contains(&pos))?;
         words.demand(bytes > 0 && (pos | bytes).is_multiple_of(UNIT_BYTES))?;
         words.demand(arena.frame_of(pos) == arena.frame_of(pos + bytes - 1))?;
@@ -222,7 +224,10 @@ fn read_heap(words: &mut Reader<'_>, shard: &mut Shard) -> Result<(), Malformed>
         log.turn = log.turn.max(segment.turn);
     }
     for row in large.rows.iter_mut().filter(|row| !row.pieces.is_empty()) {
-        (row.queue, row.turn) = (read_queue(words)?, words.u64()?);
+        let queue = read_queue(words)?;
+        let turn = words.u64()?;
+        row.queue = queue;
+        row.turn = turn;
         log.turn = log.turn.max(row.turn);
         let mut end = 0;
         for piece in &mut row.pieces {

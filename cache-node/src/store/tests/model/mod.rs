@@ -134,7 +134,8 @@ impl Run {
     /// Simulates a restart by saving and restoring the store.
     fn restart(&mut self) {
         let at = self.store.unix_seconds(self.now);
-        let (before, image) = (self.store.counters(), image(&self.store));
+        let before = self.store.counters();
+        let image = image(&self.store);
         self.store = restore(&image, &self.config)
             .unwrap_or_else(|refused| panic!("seed {}: an image is refused: {refused:?}", self.seed));
         assert_eq!(self.store.seconds(at), self.now, "seed {}", self.seed);
@@ -180,7 +181,8 @@ impl Run {
             "seed {}: key {key}: the cas unique went back",
             self.seed
         );
-        let (cas_told, cas_floor) = (expected.cas, expected.cas_floor);
+        let cas_told = expected.cas;
+        let cas_floor = expected.cas_floor;
         assert_eq!(
             *expected,
             Expected {

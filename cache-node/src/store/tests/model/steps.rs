@@ -8,7 +8,9 @@ use crate::store::{CasPatch, Change, End, NewItem, NewValue, Patch, Read};
 
 impl Run {
     pub(super) fn set(&mut self, key: u32) {
-        let (bytes, value, expires) = (self.key(key), self.value(), self.expires());
+        let bytes = self.key(key);
+        let value = self.value();
+        let expires = self.expires();
         let flags = if self.rng.random_ratio(1, 2) {
             0
         } else {
@@ -45,7 +47,9 @@ impl Run {
 
     /// A cas with either the last cas unique read, which must succeed, or a wrong one.
     pub(super) fn cas(&mut self, key: u32) {
-        let (bytes, value, right) = (self.key(key), self.value(), self.rng.random_ratio(3, 4));
+        let bytes = self.key(key);
+        let value = self.value();
+        let right = self.rng.random_ratio(3, 4);
         let told = self.map.get(&key).and_then(|expected| expected.cas);
         let unique = told.map_or(12345, |told| told + u64::from(!right));
         let lookup = self.store.lookup(&bytes);
@@ -145,7 +149,8 @@ impl Run {
     }
 
     pub(super) fn touch(&mut self, key: u32) {
-        let (bytes, expires) = (self.key(key), self.expires());
+        let bytes = self.key(key);
+        let expires = self.expires();
         self.patch(
             key,
             &bytes,
@@ -197,7 +202,8 @@ impl Run {
             }
             CasPatch::Set(cas) => {
                 assert_eq!(updated.cas, cas);
-                (expected.cas, expected.cas_floor) = (Some(cas), cas);
+                expected.cas = Some(cas);
+                expected.cas_floor = cas;
             }
         }
     }
