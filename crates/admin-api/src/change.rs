@@ -182,7 +182,10 @@ impl Cluster {
     #[must_use]
     pub fn way_without_coordinating_router(&self) -> Option<String> {
         let is_away = self.trouble_code == Some(Trouble::Coordinator);
-        let address = self.coordinating_router.as_ref().filter(|_| is_away)?;
+        if !is_away {
+            return None;
+        }
+        let address = self.coordinating_router.as_ref()?;
         Some(format!(
             "The router at {address} is the coordinator. Start it again, or repair the network. If it is gone for good, \
              run `hearth promote` at one of the other routers."

@@ -116,7 +116,7 @@ impl Change {
         Self::ReplicaMore,
     ];
 
-    /// The layout that this change gives a pool of `machines` and `copies`. `None` if there is no such layout.
+    /// The layout that this change gives a pool of `machines` and `replicas`. `None` if there is no such layout.
     #[must_use]
     pub fn layout(self, machines: usize, replicas: usize) -> Option<Layout> {
         let fewer = machines.checked_sub(1)?;

@@ -44,7 +44,8 @@ pub fn write(key: &[u8]) -> String {
 /// The key that a text stands for.
 #[must_use]
 pub fn read(text: &str) -> Vec<u8> {
-    let (mut key, mut rest) = (Vec::new(), text.as_bytes());
+    let mut key = Vec::new();
+    let mut rest = text.as_bytes();
     while let Some(first) = rest.first() {
         let (byte, length) = escaped(rest).map_or((*first, 1), |byte| (byte, 4));
         key.push(byte);

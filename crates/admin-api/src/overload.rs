@@ -236,7 +236,8 @@ mod tests {
         for (outages, expected) in [(0, &[][..]), (1, &[]), (2, &["requests_fail"])] {
             let mut recent = failing(1000, 300, 0);
             let server = recent.servers.get_mut("a").unwrap();
-            (server.while_down, server.outages) = (300, outages);
+            server.while_down = 300;
+            server.outages = outages;
             assert_eq!(codes(&Recent::sum([&recent, &recent]), ""), expected, "{outages}");
         }
     }

@@ -110,7 +110,8 @@ fn common_name(name: &[u8]) -> Result<Option<String>> {
             let mut part = SliceReader::new(parts.decode::<AnyRef<'_>>()?.value())?;
             while !part.is_finished() {
                 part.sequence(|pair| {
-                    let (kind, value) = (pair.decode::<ObjectIdentifier>()?, pair.decode()?);
+                    let kind = pair.decode::<ObjectIdentifier>()?;
+                    let value = pair.decode()?;
                     if kind == COMMON_NAME && found.is_none() {
                         found = Some(text(value)?);
                     }

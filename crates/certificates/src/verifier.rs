@@ -89,7 +89,8 @@ impl ServerCertVerifier for Servers {
         };
         if !authorities.know(shown, now)? {
             let shown = ParsedCertificate::try_from(shown)?;
-            let (roots, algorithms) = (&authorities.roots, ALGORITHMS.all);
+            let roots = &authorities.roots;
+            let algorithms = ALGORITHMS.all;
             verify_server_cert_signed_by_trust_anchor(&shown, roots, intermediates, now, algorithms)?;
         }
         if let Self::Named(_) = self {

@@ -156,7 +156,9 @@ fn change(event: &Json) -> Result<Option<Change>, String> {
         if let Some(payload) = object.get("payload") {
             schema = object.get("schema").unwrap_or(&Json::Null);
             event = payload;
-        } else if let Some(data) = object.get("data").filter(|_| object.contains_key("specversion")) {
+        } else if let Some(data) = object.get("data")
+            && object.contains_key("specversion")
+        {
             event = data;
         } else if let Some(value) = object
             .get("value")
@@ -236,7 +238,8 @@ fn envelope(object: &Map<String, Json>, op: &Json, schema: &Json) -> Result<Opti
     if op == "t" {
         return Ok(Some(Change::Truncate { table }));
     }
-    let (mut old, new) = (row("before")?, row("after")?);
+    let mut old = row("before")?;
+    let new = row("after")?;
     if old.is_none() && new.is_none() {
         return Err(format!(
             "op {op}: before and after are both empty. Give the table a primary key or REPLICA IDENTITY FULL"
@@ -351,7 +354,8 @@ fn date(days: i64) -> Option<String> {
     let days = days
         .checked_add(719_468)
         .filter(|days| (0..=3_652_059 + 60).contains(days))?;
-    let (era, day) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day = days % 146_097;
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;

@@ -91,7 +91,8 @@ impl Splitter {
         if self.place != Place::Top {
             self.place = Place::AfterElement;
         }
-        (self.depth, self.parts) = (0, 0);
+        self.depth = 0;
+        self.parts = 0;
         std::mem::take(&mut self.value)
     }
 }

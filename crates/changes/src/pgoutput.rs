@@ -82,7 +82,8 @@ impl Decoder {
         input.byte()?;
         let mut columns = Vec::new();
         for _ in 0..u16::from_be_bytes(input.array()?) {
-            let (is_key, name) = (input.byte()? & 1 == 1, input.text()?);
+            let is_key = input.byte()? & 1 == 1;
+            let name = input.text()?;
             input.take(8)?;
             columns.push(Column { name, is_key });
         }
@@ -92,7 +93,8 @@ impl Decoder {
 
     fn row_change(&self, input: &mut Input<'_>) -> Option<Change> {
         let (table, columns) = self.tables.get(&input.u32()?)?;
-        let (mut old, mut new) = (None, None);
+        let mut old = None;
+        let mut new = None;
         while let Some(kind) = input.byte() {
             let row = Some(row(input, kind, columns)?);
             match kind {

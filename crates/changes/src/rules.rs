@@ -383,7 +383,8 @@ fn of_row(
             continue;
         }
         let whole = [new, old].into_iter().flatten().find(|row| row.is_whole);
-        let (table, column) = (table.to_string(), column.to_owned());
+        let table = table.to_string();
+        let column = column.to_owned();
         affected.problems.insert(match whole {
             Some(row) if row.get(&column).is_none() => {
                 let columns: Vec<&str> = row.columns.iter().map(|(name, _)| name.as_str()).collect();

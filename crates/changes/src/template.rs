@@ -100,7 +100,8 @@ impl Template {
     /// Whether the template can produce `key` for some row.
     #[must_use]
     pub fn may_make(&self, key: &[u8]) -> bool {
-        let (mut rest, mut is_open) = (key, false);
+        let mut rest = key;
+        let mut is_open = false;
         let last = self.parts.len().saturating_sub(1);
         for (number, part) in self.parts.iter().enumerate() {
             let Part::Literal(text) = part else {

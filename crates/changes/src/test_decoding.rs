@@ -77,10 +77,14 @@ fn time(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(' ')?;
     let (clock, _) = rest.split_once("+00")?;
     let mut date = date.split('-').map(|part| part.parse::<u64>().ok());
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
+    let year = date.next()??;
+    let month = date.next()??;
+    let day = date.next()??;
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, ""));
     let mut clock = clock.split(':').map(|part| part.parse::<u64>().ok());
-    let (hours, minutes, seconds) = (clock.next()??, clock.next()??, clock.next()??);
+    let hours = clock.next()??;
+    let minutes = clock.next()??;
+    let seconds = clock.next()??;
     let micros: u64 = format!("{fraction:0<6}").parse().ok()?;
     // Count the days since 1970-01-01. The calculation starts each year in March, so that the leap day comes
     // last.

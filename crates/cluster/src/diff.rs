@@ -94,12 +94,14 @@ pub fn moved_by<K: AsRef<[u8]>>(
         };
         names.iter().map(row).collect()
     };
-    let (row_of_old, row_of_new) = (rows_of(old_names), rows_of(new_names));
+    let row_of_old = rows_of(old_names);
+    let row_of_new = rows_of(new_names);
 
     let mut result = Moved::default();
     for (key, weight) in keys {
         let key = key.as_ref();
-        let (from, to) = (row_of_old[old_owner(key)], row_of_new[new_owner(key)]);
+        let from = row_of_old[old_owner(key)];
+        let to = row_of_new[new_owner(key)];
         result.total += 1;
         result.total_weight += weight;
         rows[from].before += 1;

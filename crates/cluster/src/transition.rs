@@ -193,7 +193,8 @@ impl AlarmingLoss {
     /// Compares the addresses `old` and `new`. Returns `None` unless the change removes suspiciously many
     /// servers.
     pub fn between(old: &BTreeSet<String>, new: &BTreeSet<String>) -> Option<Self> {
-        let (gone, of) = (old.difference(new).count(), old.len());
+        let gone = old.difference(new).count();
+        let of = old.len();
         (gone > GONE_MAX && gone * 100 > of * GONE_PERCENT_MAX).then_some(Self { gone, of })
     }
 }

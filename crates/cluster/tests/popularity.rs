@@ -51,7 +51,8 @@ impl Lru {
     }
 
     fn unlink(&mut self, key: usize) {
-        let (previous, next) = (self.previous[key], self.next[key]);
+        let previous = self.previous[key];
+        let next = self.next[key];
         self.next[previous] = next;
         self.previous[next] = previous;
         self.next[key] = Self::OUT;

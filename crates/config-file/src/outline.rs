@@ -77,8 +77,11 @@ fn check_value(text: &str, value: &Value<'_>, depth: usize) -> Result<(), Config
                 // Whitespace around a key is ignored.
                 let name = property.name.as_str().trim();
                 let first = seen.insert(name, property.start());
-                if let Some(first) = first.filter(|_| !REMARKS.iter().any(|mark| name.starts_with(mark))) {
-                    let (first, second) = (line(text, first), line(text, property.start()));
+                if let Some(first) = first
+                    && !REMARKS.iter().any(|mark| name.starts_with(mark))
+                {
+                    let first = line(text, first);
+                    let second = line(text, property.start());
                     return Err(ConfigError {
                         path: second.to_string(),
                         message: format!(

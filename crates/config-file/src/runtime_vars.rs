@@ -57,12 +57,11 @@ fn ranges(fields: &mut Map<String, Value>, vars: &Value) -> Result<(), ConfigErr
         // The file of runtime variables may group key fractions under `key_fractions`, where their names lack
         // the prefix `key_fraction_range_`.
         let short = name.strip_prefix("key_fraction_range_").unwrap_or(name);
-        let range = match vars
-            .get("key_fractions")
-            .filter(|_| setting == "key_fraction_range")
-        {
-            Some(shares) => shares.get(short).map(|share| json!([0.0, share])),
-            None => vars.get(name).cloned(),
+        let range = match vars.get("key_fractions") {
+            Some(shares) if setting == "key_fraction_range" => {
+                shares.get(short).map(|share| json!([0.0, share]))
+            }
+            _ => vars.get(name).cloned(),
         };
         let Some(range) = range else { continue };
         let pair = range.as_array().filter(|pair| pair.len() == 2);

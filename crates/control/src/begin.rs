@@ -26,7 +26,8 @@ const CLEANING_FAILS_MAX: Duration = Duration::from_secs(3);
 const CHANGES_MAX: usize = 8;
 
 pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
-    let (record, view) = (&seen.record, round.view);
+    let record = &seen.record;
+    let view = round.view;
     // Until all routers have confirmed the last change, requests in flight may still store keys on their old
     // servers.
     if view.unconfirmed(seen.revision).next().is_some() && !view.wants.contains_key(pool) {
@@ -59,14 +60,18 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
         .map(|desired| addresses(&desired.servers))
         .unwrap_or_default();
     let mut cleaner = record.ring.clone();
-    let (mut is_busy, mut is_proving) = (false, false);
+    let mut is_busy = false;
+    let mut is_proving = false;
     for address in addresses(&record.new).difference(&wanted) {
         let Some(order) = cleaning::of_record(pool, record, address) else {
             continue;
         };
         let is_unproven = order.of == Items::Unproven;
         match cleaning::need(round, order) {
-            None => (is_busy, is_proving) = (true, is_proving || is_unproven),
+            None => {
+                is_busy = true;
+                is_proving = is_proving || is_unproven;
+            }
             Some(Outcome::Done) => cleaner = cleaner.cleaned(address),
             Some(outcome) if is_unproven => {
                 let server = record.new.iter().find(|server| server.address == *address);
@@ -77,14 +82,14 @@ pub(crate) fn steady(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     }
     let fence = desired.and_then(|desired| prepare(round, pool, record, desired, &mut cleaner));
     // Once a server has left, none of its items belongs there. It would seem to be another cluster's when it returns.
-    match fence.filter(|_| !is_proving) {
-        Some(fence) => round.write(("ring", pool), seen.revision, &fence),
+    match fence {
+        Some(fence) if !is_proving => round.write(("ring", pool), seen.revision, &fence),
         // Record all cleaned servers in one write, because each write of the pool's record has to reach every
         // router.
-        None if !is_busy && desired.is_none() && cleaner != record.ring => {
+        _ if !is_busy && desired.is_none() && cleaner != record.ring => {
             round.write(("ring", pool), seen.revision, &record.with(cleaner));
         }
-        None => {}
+        _ => {}
     }
 }
 
@@ -177,7 +182,8 @@ fn prepare(
     if !is_vetted {
         return None;
     }
-    let (members, mut notes) = (addresses(&record.new), BTreeSet::new());
+    let members = addresses(&record.new);
+    let mut notes = BTreeSet::new();
     let mut are_clean = true;
     for server in &desired.servers {
         let order = |of| Cleaning {

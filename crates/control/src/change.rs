@@ -54,7 +54,8 @@ enum Copied {
 /// Takes the next step of a server list change in progress. `is_watched` says whether the pool's record is up
 /// to date on which servers hold all their replicas.
 pub(crate) fn go_on(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>, is_watched: bool) {
-    let (record, view) = (&seen.record, round.view);
+    let record = &seen.record;
+    let view = round.view;
     let desired = view.wants.get(pool).map(|desired| &desired.record);
     if desired.is_some_and(|desired| desired.back && desired.servers == record.old)
         && let Some(back) = record.taken_back()
@@ -125,7 +126,9 @@ fn enter(
     if next.phase == Phase::Steady {
         next.silent.clear();
         let goes_back = seen.record.phase == Phase::Fence;
-        if let Some(hash) = next.old_hash.take().filter(|_| goes_back) {
+        if let Some(hash) = next.old_hash.take()
+            && goes_back
+        {
             next.ring.hash = hash;
         }
         let old_spread = std::mem::take(&mut next.old_spread);
@@ -148,7 +151,8 @@ fn enter(
         if !round.deployment.records_list_clean_ups {
             // A single router tracks stale keys itself, also across changes of the hash and the routes. The
             // record need not list them.
-            (next.ring.unclean, next.ring.former) = (BTreeSet::new(), None);
+            next.ring.unclean = BTreeSet::new();
+            next.ring.former = None;
         }
     }
     round.write(("ring", pool), seen.revision, &next);
@@ -184,7 +188,9 @@ fn copy(
         return Copied::All;
     }
     let is_awaited = desired.is_some_and(|desired| differs(desired, record));
-    let (mut done, mut is_over, mut is_busy) = (BTreeSet::new(), true, false);
+    let mut done = BTreeSet::new();
+    let mut is_over = true;
+    let mut is_busy = false;
     let mut yields = false;
     let began = round.since(timer("pull"));
     for source in addresses(&record.old) {

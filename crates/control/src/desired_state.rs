@@ -49,7 +49,7 @@ pub(crate) fn submit(round: &mut Round<'_>) {
         let stored = stored.map(|stored| &stored.record);
         let is_outdated = round.deployment.has_peers && is_outdated(round, pool, desired, &ring.record);
         // A member must neither undo the change of another one, nor force that of an operator.
-        let is_kept = |it: &Server| ring.record.new.contains(it) || desired.servers.contains(it);
+        let is_kept = |server: &Server| ring.record.new.contains(server) || desired.servers.contains(server);
         let may_amend = |stored: &DesiredState| stored.from == MEMBER && stored.servers.iter().all(is_kept);
         if desired.from == MEMBER && !(stored.is_none_or(may_amend) && ring.record.phase == Phase::Steady) {
             return None;
@@ -59,7 +59,11 @@ pub(crate) fn submit(round: &mut Round<'_>) {
             unix_ms: desired.unix_ms.max(latest(round, pool)),
             ..desired.clone()
         };
-        merge(&desired, stored).filter(|_| !is_outdated || host::without(host::Rule::LastListWins))
+        if !is_outdated || host::without(host::Rule::LastListWins) {
+            merge(&desired, stored)
+        } else {
+            None
+        }
     });
     let revision = stored.map_or(0, |stored| stored.revision);
     let swap = merged.map(|desired| round.swap(("want", pool), revision, &desired));
@@ -73,8 +77,9 @@ pub(crate) fn submit(round: &mut Round<'_>) {
 /// not bring back a server that another request has taken out, because that server stops as soon as it has been drained.
 fn without_departed(desired: &DesiredState, stored: Option<&DesiredState>) -> Option<Vec<Server>> {
     let mut servers = desired.servers.clone();
-    let Some(stored) = stored.filter(|_| desired.from == LEAVE) else {
-        return Some(servers);
+    let stored = match stored {
+        Some(stored) if desired.from == LEAVE => stored,
+        _ => return Some(servers),
     };
     let departed = &stored.leaving - &addresses(&stored.servers);
     servers.retain(|server| !departed.contains(&server.address));
@@ -102,7 +107,8 @@ pub(crate) fn drop_late(round: &mut Round<'_>, pool: &str, record: &PoolRecord) 
 /// Whether the server list request `desired` is superseded by a newer one that reached the coordination store
 /// first.
 fn is_outdated(round: &Round<'_>, pool: &str, desired: &DesiredState, ring: &PoolRecord) -> bool {
-    let (now, stored) = (round.seen.unix_ms, round.view.wants.get(pool));
+    let now = round.seen.unix_ms;
+    let stored = round.view.wants.get(pool);
     let stored = stored.map(|stored| &stored.record);
     let has_waited = now.saturating_sub(desired.unix_ms) > millis(PROMPT)
         || desired.unix_ms <= round.seen.unreached_unix_ms;
@@ -186,7 +192,10 @@ pub(crate) fn discover(round: &mut Round<'_>) {
     let view = round.view;
     // Do nothing if only some of the cluster's records are current, because the other routers' discovery
     // results may be outdated.
-    for (name, pool) in round.seen.pools.iter().filter(|_| !view.is_partial) {
+    if view.is_partial {
+        return;
+    }
+    for (name, pool) in &round.seen.pools {
         let (Some(found), Some(ring)) = (pool.found(), view.rings.get(name)) else {
             continue;
         };
@@ -228,13 +237,12 @@ pub(crate) fn discover(round: &mut Round<'_>) {
 /// Requests a new number of replicas per key once every router's configuration has it. It does so only once, so
 /// a number that an operator requests later stays in effect.
 pub(crate) fn follow_configured_replicas(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
-    let (view, record) = (round.view, &seen.record);
-    let Some(own) = round
-        .seen
-        .pools
-        .get(pool)
-        .filter(|_| !view.wants.contains_key(pool))
-    else {
+    let view = round.view;
+    let record = &seen.record;
+    if view.wants.contains_key(pool) {
+        return;
+    }
+    let Some(own) = round.seen.pools.get(pool) else {
         return;
     };
     let configured_copies = own.several_copies();

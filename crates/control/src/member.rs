@@ -67,7 +67,9 @@ pub fn decide(
 }
 
 fn take_part(round: &mut Round<'_>, session: SessionId) {
-    let (settings, view, seen) = (round.settings, round.view, round.seen);
+    let settings = round.settings;
+    let view = round.view;
+    let seen = round.seen;
     if !view.alive.contains(&session) {
         let swap = round.swap(("alive", &session.0.to_string()), 0, &settings.name);
         let session = Some(session);
@@ -169,7 +171,8 @@ fn newer_record(round: &Round<'_>) -> Option<Swap> {
 /// When a cluster moves to another store, this router is the first one there. No change begins until it follows the
 /// records, so none can begin without the others.
 fn have_expected_routers_joined(round: &mut Round<'_>) -> bool {
-    let (view, seen) = (round.view, round.seen);
+    let view = round.view;
+    let seen = round.seen;
     let Expected::Hosts(hosts) = &seen.expected else {
         round.delay(
             Cause::ExpectedRoutersUnknown,
@@ -192,7 +195,8 @@ fn have_expected_routers_joined(round: &mut Round<'_>) -> bool {
 
 /// What this router says of itself, apart from its reasons to wait.
 fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
-    let (seen, announced) = (round.seen, round.announced);
+    let seen = round.seen;
+    let announced = round.announced;
     let pools = || seen.pools.iter();
     let discovered = pools().filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
     let replicas = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
@@ -226,7 +230,8 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
 /// is not sure first gives the others the time to write the list that they know. A router without a record waits for as
 /// long as a running router has one.
 fn found_missing_records(round: &mut Round<'_>) -> bool {
-    let (settings, seen) = (round.settings, round.seen);
+    let settings = round.settings;
+    let seen = round.seen;
     let mut is_complete = true;
     for (name, pool) in seen
         .pools
@@ -248,7 +253,9 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
             ));
             continue;
         }
-        if let Some(holder) = holder_of(round, name).filter(|_| followed.is_none()) {
+        if let Some(holder) = holder_of(round, name)
+            && followed.is_none()
+        {
             round.delay(Cause::CoordinatorForgot, format!(
                 "the coordinator has no servers for the pool {name}, but {holder} knows them: this router waits until \
                  that one has stored them, or has stopped"
@@ -275,7 +282,8 @@ fn holder_of(round: &mut Round<'_>, pool: &str) -> Option<String> {
     if round.announced.known_by_absent.contains(pool) {
         return Some("a router that does not reach it".to_owned());
     }
-    let (view, own) = (round.view, &round.settings.router);
+    let view = round.view;
+    let own = &round.settings.router;
     let others = view.routers.iter().filter(|(id, _)| !id.starts_with(own));
     let running = others.filter(|(_, router)| view.is_alive(&router.record));
     let mut states = running.map(|(_, router)| RouterState::from(&router.record));
@@ -355,9 +363,9 @@ fn expel(round: &mut Round<'_>, is_leader: bool) {
             Duration::ZERO
         };
         if round.has_lasted(format!("lost/{id}/{}", router.revision), timeout) {
-            match distrust(round).filter(|_| goes_on) {
-                Some(swap) => round.act(Action::Write(swap)),
-                None => round.delete(("router", id), router.revision),
+            match distrust(round) {
+                Some(swap) if goes_on => round.act(Action::Write(swap)),
+                _ => round.delete(("router", id), router.revision),
             }
         }
     }

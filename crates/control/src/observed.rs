@@ -55,7 +55,8 @@ pub struct Pool {
 impl Pool {
     /// Builds the first record of a new pool. In a cluster, it marks all servers as possibly stale.
     pub fn first_record(&self, settings: &Settings) -> PoolRecord {
-        let (hash, servers) = (self.hash.clone(), self.servers.clone());
+        let hash = self.hash.clone();
+        let servers = self.servers.clone();
         let mut ring = ResizeRecord::first(settings.first_epoch, hash, servers, settings.name.clone());
         ring.found = self.found();
         if !Deployment::of(settings.mode).records_list_clean_ups || self.hash == REPLICATED {

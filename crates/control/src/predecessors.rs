@@ -49,8 +49,8 @@ pub fn deposed(
     view: &View,
     out_of_touch: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
-    let ended = view.routers.iter().filter(|(id, it)| {
-        id.starts_with(router) && !view.is_alive(&it.record) && !out_of_touch.contains(*id)
+    let ended = view.routers.iter().filter(|(id, other)| {
+        id.starts_with(router) && !view.is_alive(&other.record) && !out_of_touch.contains(*id)
     });
     (since >= DEPOSED_AFTER).then(|| ended.map(|(id, _)| id.clone()).collect())
 }
@@ -79,15 +79,24 @@ impl Predecessors {
         let mut found = Findings::default();
         let others = || view.routers.iter().filter(|(id, _)| **id != settings.id);
         let runs = |id: &String| {
-            out_of_touch.contains(id) || view.routers.get(id).is_some_and(|it| view.is_alive(&it.record))
+            out_of_touch.contains(id)
+                || view
+                    .routers
+                    .get(id)
+                    .is_some_and(|entry| view.is_alive(&entry.record))
         };
-        let name_of = |id: &String| view.routers.get(id).map_or(id, |it| &it.record.name).clone();
+        let name_of = |id: &String| {
+            view.routers
+                .get(id)
+                .map_or(id, |entry| &entry.record.name)
+                .clone()
+        };
 
         // One address has one process, so a reinstalled router replaces the one that had it.
         let admin = settings.addresses.admin;
-        let replaced = others().filter(|(id, it)| {
+        let replaced = others().filter(|(id, other)| {
             admin.is_some()
-                && (it.record.addresses.admin, &it.record.name) == (admin, &settings.name)
+                && (other.record.addresses.admin, &other.record.name) == (admin, &settings.name)
                 && !id.starts_with(&settings.router)
         });
         found

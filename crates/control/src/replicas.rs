@@ -96,7 +96,8 @@ pub(crate) fn are_all_current(round: &Round<'_>) -> bool {
 /// Returns whether the record is up to date.
 pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) -> bool {
     let record = &seen.record;
-    let (mut contents, mut are_all_seen) = (BTreeMap::new(), true);
+    let mut contents = BTreeMap::new();
+    let mut are_all_seen = true;
     for address in &addresses(&record.old) | &addresses(&record.new) {
         let known = record.contents.get(&address).cloned();
         let job = Job::Watch {
@@ -142,11 +143,13 @@ pub(crate) fn watch(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) 
 /// respond.
 pub(crate) fn targets(record: &PoolRecord) -> Targets {
     let mut targets = Targets::default();
-    for address in addresses(&record.new).into_iter().filter(|_| record.has_copies()) {
-        match record.contents.get(&address).filter(|known| !known.is_silent) {
-            None => drop(targets.silent.insert(address)),
-            Some(known) if known.is_full => {}
-            Some(known) => drop(targets.filling.insert(address, known.run.clone())),
+    if record.has_copies() {
+        for address in addresses(&record.new) {
+            match record.contents.get(&address).filter(|known| !known.is_silent) {
+                None => drop(targets.silent.insert(address)),
+                Some(known) if known.is_full => {}
+                Some(known) => drop(targets.filling.insert(address, known.run.clone())),
+            }
         }
     }
     targets
@@ -159,7 +162,8 @@ pub(crate) fn refill(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>)
     if filling.is_empty() || round.seen.heard < seen.revision {
         return;
     }
-    let (mut done, mut is_busy) = (BTreeSet::new(), false);
+    let mut done = BTreeSet::new();
+    let mut is_busy = false;
     for source in addresses(&record.new) {
         if filling.keys().eq([&source]) {
             done.insert(source);
@@ -207,19 +211,19 @@ fn rest(outcome: &Outcome) -> Option<Duration> {
 /// Repairs servers that missed writes from this router by copying those keys to them. If the router no longer
 /// knows which keys they were, the whole server is refilled.
 pub(crate) fn mend(round: &mut Round<'_>) {
-    let (view, seen) = (round.view, round.seen);
+    let view = round.view;
+    let seen = round.seen;
     for ((pool, address), &is_listed) in &seen.gaps {
         let Some(ring) = view.rings.get(pool) else {
             continue;
         };
-        let (pool, address) = (pool.clone(), address.clone());
+        let pool = pool.clone();
+        let address = address.clone();
         if !is_listed {
             let mut next = ring.record.clone();
-            let swap = next
-                .contents
-                .remove(&address)
-                .filter(|_| ring.record.phase == Phase::Steady);
-            if let Some(swap) = swap.map(|_| round.swap(("ring", &pool), ring.revision, &next)) {
+            let was_recorded = next.contents.remove(&address).is_some();
+            if was_recorded && ring.record.phase == Phase::Steady {
+                let swap = round.swap(("ring", &pool), ring.revision, &next);
                 round.act(Action::Refill { pool, address, swap });
             }
         } else if ring.record.phase == Phase::Steady && seen.heard >= ring.revision && are_all_current(round)

@@ -23,7 +23,8 @@ const ATTEMPT_PERIOD: Duration = Duration::from_secs(7);
 
 /// Takes the next step of the switch to the new routes that this router proposes.
 pub(crate) fn offer(round: &mut Round<'_>) {
-    let (view, own) = (round.view, &round.seen.routes);
+    let view = round.view;
+    let own = &round.seen.routes;
     let (Some(offer), Some(offers)) = (&round.seen.offer, own.goal()) else {
         return;
     };
@@ -65,10 +66,11 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         );
     }
     // A coordinator with older records may not list all routers yet.
-    let rests_until = round
-        .seen
-        .rests_until
-        .filter(|_| !is_free && round.deployment.has_coordinator);
+    let rests_until = if !is_free && round.deployment.has_coordinator {
+        round.seen.rests_until
+    } else {
+        None
+    };
     let is_ready = is_vetted && rests_until.is_none_or(|until| round.has_come(until));
     if is_ready && (is_free || is_simple) {
         return round.act(Action::SwitchRoutes);
@@ -93,7 +95,8 @@ pub(crate) fn offer(round: &mut Round<'_>) {
         // Attempts start only early in each period. One that times out is therefore not repeated at once, and
         // the routers serve requests in between.
         if period < FENCE_MAX.as_millis() {
-            let (to, is_decided) = (offers.clone(), false);
+            let to = offers.clone();
+            let is_decided = false;
             round.write(("routes", &name), 0, &Switch { to, is_decided });
         }
     }

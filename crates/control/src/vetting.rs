@@ -45,7 +45,8 @@ pub(crate) fn joining<'m>(old: &[Server], new: &'m [Server]) -> Vec<&'m Server> 
 }
 
 fn probe_one<'r>(round: &mut Round<'r>, pool: &str, address: &str) -> Option<&'r Outcome> {
-    let (pool, address) = (pool.to_owned(), address.to_owned());
+    let pool = pool.to_owned();
+    let address = address.to_owned();
     round.need(Job::Probe { pool, address }, |outcome| match outcome {
         Outcome::Failed(_) => Some(SILENCE_LASTS),
         _ => Some(ANSWER_LASTS),

@@ -199,7 +199,8 @@ impl Fleet {
         if router.seen.session.is_none() {
             let session = SessionId(at as u64 + 1);
             self.store.open_session(session, SESSION_TTL, now);
-            (router.seen.session, router.renewed) = (Some((session, now + SESSION_TTL)), now);
+            router.seen.session = Some((session, now + SESSION_TTL));
+            router.renewed = now;
         }
         if let Some((session, _)) = router.seen.session
             && now >= router.renewed + RENEWAL

@@ -34,7 +34,8 @@ impl Backoff {
             let pause = longest.min(PAUSE_FIRST * (1 << doublings.min(8)));
             self.until = self.until.max(Some(now + pause.mul_f64(0.5 + jitter / 2.0)));
         }
-        (self.failures, self.why) = (self.failures.saturating_add(1), why);
+        self.failures = self.failures.saturating_add(1);
+        self.why = why;
     }
 
     /// Obeys the header `Retry-After`.
@@ -50,7 +51,8 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_their_limit_and_retry_after_outlasts_a_success() {
-        let (mut backoff, now) = (Backoff::default(), servers::clock::now());
+        let mut backoff = Backoff::default();
+        let now = servers::clock::now();
         for millis in [0, 0, 250, 500, 1000, 2000, 2000] {
             backoff.failed(String::new(), AWAY_PAUSE_MAX, 1.0, now);
             assert_eq!(backoff.until.unwrap_or(now) - now, Duration::from_millis(millis));

@@ -86,7 +86,9 @@ impl Connection {
             sender.send_request(message).await
         });
         let (head, mut incoming) = response.await.map_err(failure)?.into_parts();
-        let (status, mut body, mut has_ended) = (head.status, Vec::new(), false);
+        let status = head.status;
+        let mut body = Vec::new();
+        let mut has_ended = false;
         while !(has_ended || status.is_success() && (request.enough)(&body)) {
             has_ended = !self.receive(&mut incoming, &mut body).await?;
         }

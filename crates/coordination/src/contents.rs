@@ -19,7 +19,8 @@ impl Run {
     pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
         let process = Process::of(&stat);
         let text = |number: Option<u64>| number.map_or_else(String::new, |number| number.to_string());
-        let (pid, started) = (text(process.pid), process.started().unwrap_or(0));
+        let pid = text(process.pid);
+        let started = process.started().unwrap_or(0);
         let (id, started) = match process.contents_id {
             Some(id) => (format!("{id}/{}", text(process.generation)), 0),
             // memcached takes both times from one counter, so its start time is exact.

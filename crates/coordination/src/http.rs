@@ -123,7 +123,8 @@ impl Servers {
                     if !(502..=504).contains(&response.answer.status.as_u16())
                         && !(question.is_elsewhere)(&response.answer) =>
                 {
-                    let (answer, retry_after) = (&response.answer, response.retry_after);
+                    let answer = &response.answer;
+                    let retry_after = response.retry_after;
                     self.preferred.store(index, Ordering::Relaxed);
                     match answer.status {
                         StatusCode::TOO_MANY_REQUESTS => {
@@ -160,7 +161,9 @@ impl Servers {
     }
 
     fn back_off(&self, why: String, longest: Duration, retry_after: Option<Duration>) {
-        let (mut backoff, jitter, now) = (self.backoff.lock(), host::random::unit(), clock::now());
+        let mut backoff = self.backoff.lock();
+        let jitter = host::random::unit();
+        let now = clock::now();
         backoff.failed(why, longest, jitter, now);
         if let Some(pause) = retry_after {
             backoff.retry_after(pause, jitter, now);

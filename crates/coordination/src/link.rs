@@ -273,7 +273,8 @@ impl Link {
         reports: &mpsc::Sender<R>,
     ) -> Result<(), LinkError> {
         self.wrote = Some(false);
-        let (store, prefix) = (Arc::clone(&self.store), self.prefix.clone());
+        let store = Arc::clone(&self.store);
+        let prefix = self.prefix.clone();
         let swapped = async {
             expect_free(&*store, &prefix, free).await?;
             Ok::<_, LinkError>(store.swap(swap.clone()).await?)

@@ -90,7 +90,8 @@ impl Reading {
         let is_large = self.view.routers.len() > self.small_max;
         let leader = self.view.leader().filter(|leader| *leader != self.id);
         let leader = leader.and_then(|leader| self.view.routers.get(leader));
-        let (news, key) = match (self.news, leader.filter(|_| is_recent && is_large)) {
+        let leader = if is_recent && is_large { leader } else { None };
+        let (news, key) = match (self.news, leader) {
             (News::Anything, _) | (_, None) => (News::Anything, String::new()),
             (News::Nothing, Some(_)) => return None,
             (News::Leader, Some(leader)) => (News::Leader, format!("alive/{}", leader.record.session.0)),

@@ -267,7 +267,8 @@ async fn kubernetes_passes_and_its_revisions_grow_after_it_lost_everything() {
 async fn routers_that_write_to_kubernetes_together_lose_no_update() {
     let api = ::tests::kubernetes::Api::start(&[]);
     let count = async || {
-        let (store, mut revisions) = (in_kubernetes(&api), Vec::new());
+        let store = in_kubernetes(&api);
+        let mut revisions = Vec::new();
         while revisions.len() < 5 {
             let found = store.read("/count").await.unwrap().records.pop();
             let (expected, marks) =
@@ -314,7 +315,8 @@ async fn one_watch_brings_the_changes_of_other_routers_and_is_replaced_when_it_f
     for _ in 0..50 {
         change().await;
     }
-    let (lists, watches) = (api.requests().1, api.watches());
+    let lists = api.requests().1;
+    let watches = api.watches();
     assert!(lists < 25 && watches < 25, "{lists} lists, {watches} watches");
     api.silence_watches();
     change().await;
@@ -326,7 +328,8 @@ async fn one_watch_brings_the_changes_of_other_routers_and_is_replaced_when_it_f
 #[tokio::test]
 async fn large_records_leave_room_for_small_ones_in_kubernetes() {
     let api = ::tests::kubernetes::Api::start(&[]);
-    let (store, large) = (in_kubernetes(&api), "k".repeat(300 << 10));
+    let store = in_kubernetes(&api);
+    let large = "k".repeat(300 << 10);
     let first = write(&store, "/notice/1", 0, &large).await;
     let refused = store.swap(swap("/notice/2", 0, Some(&large), None)).await;
     assert!(matches!(refused, Err(StoreError::Refused(_))), "{refused:?}");
@@ -478,10 +481,8 @@ async fn the_line_and_the_routers_that_members_stored_are_understood() {
 async fn the_records_that_an_earlier_release_stored_are_understood() {
     let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored/router/coordinator-records-1");
-    let (prefix, store) = (
-        "/hearth/default/",
-        Own::open(Some((&host::disk::Disk::start().unwrap(), &directory))),
-    );
+    let prefix = "/hearth/default/";
+    let store = Own::open(Some((&host::disk::Disk::start().unwrap(), &directory)));
     let view = View::read(prefix, &store.read(prefix).await.unwrap()).unwrap();
     let servers: Vec<&str> = view.rings["shards"]
         .record

@@ -84,7 +84,8 @@ impl Answers {
     /// Asks the server at `first` before the others. That is the one in use, so this is a check of where the names lead
     /// now, and their last addresses do not count.
     async fn collect(url: &DatabaseUrl, asker: &dyn Identify, first: Option<&Host>) -> Self {
-        let (mut answers, mut hosts) = (Self::default(), Vec::new());
+        let mut answers = Self::default();
+        let mut hosts = Vec::new();
         for host in &url.hosts {
             match addresses(host, first.is_none().then_some(LOOKUP_TIMEOUT)).await {
                 Ok(found) => hosts.extend(found),

@@ -47,7 +47,10 @@ impl Delay {
     /// Records how far the server is behind its primary. `None` means that it is unknown.
     pub(crate) fn replica_lags(&mut self, lag: Option<Duration>, now: Instant) {
         match lag {
-            Some(lag) => (self.replica_lag, self.unknown_since) = (lag, None),
+            Some(lag) => {
+                self.replica_lag = lag;
+                self.unknown_since = None;
+            }
             None if self.unknown_since.is_some() => {}
             None => self.unknown_since = now.checked_sub(self.at(now)).or(Some(now)),
         }
@@ -90,7 +93,8 @@ mod tests {
 
     #[test]
     fn the_delay_is_the_age_of_the_oldest_end_that_is_not_read() {
-        let (mut delay, start) = (Delay::default(), clock::now());
+        let mut delay = Delay::default();
+        let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for second in 0..10 {
             delay.log_ends_at(100 + second, at(second));
@@ -110,7 +114,8 @@ mod tests {
 
     #[test]
     fn the_offsets_of_a_former_server_do_not_end_the_delay() {
-        let (mut delay, start) = (Delay::default(), clock::now());
+        let mut delay = Delay::default();
+        let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         delay.log_ends_at(900, at(0));
         delay.read_up_to(900);
@@ -123,7 +128,8 @@ mod tests {
 
     #[test]
     fn the_delay_includes_that_of_a_replica() {
-        let (mut delay, start) = (Delay::default(), clock::now());
+        let mut delay = Delay::default();
+        let start = clock::now();
         for (second, lag, expected) in [
             (100, Some(7), 7),
             (101, None, 7),

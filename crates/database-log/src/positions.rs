@@ -310,7 +310,8 @@ mod tests {
 
     #[test]
     fn a_read_waits_for_each_transaction_that_it_names() {
-        let (positions, group) = (Positions::default(), "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee");
+        let positions = Positions::default();
+        let group = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee";
         positions.go_on(&Gtids::parse(&format!("{group}:1-2")).expect("valid"));
         positions.apply(position(&format!("{group}:1000001")));
         for (numbers, is_past) in [

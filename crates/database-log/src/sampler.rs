@@ -99,7 +99,8 @@ impl Sampler {
 
     /// Like [`Sampler::read`], and also counts the hit as stale if its value is from before a commit.
     pub fn hit(&self, sample: Sample, value: Option<&[u8]>) {
-        let (value, now) = (value.map(crc32fast::hash), now_us());
+        let value = value.map(crc32fast::hash);
+        let now = now_us();
         let mut state = self.0.lock();
         let values = state.values(sample);
         values.last = value.or(values.last);
@@ -156,7 +157,8 @@ impl Sampler {
     pub(crate) fn deleted(&self, sample: Sample, committed_us: u64) {
         let mut state = self.0.lock();
         let values = state.values(sample);
-        (values.replaced, values.committed_us) = (values.last.take().or(values.replaced), Some(committed_us));
+        values.replaced = values.last.take().or(values.replaced);
+        values.committed_us = Some(committed_us);
         let State { reads, counts, .. } = &mut *state;
         // Each stale read counts only once, even if the row changes again.
         reads.retain(|(read, at_us)| {
@@ -202,7 +204,8 @@ mod tests {
             (b"new", Origin::NoMiss, 0),
             (b"old", Origin::FreshMiss, 0),
         ] {
-            let (sampler, key) = (Sampler::default(), Sample(1));
+            let sampler = Sampler::default();
+            let key = Sample(1);
             sampler.stored(key, b"old", Origin::FreshMiss);
             sampler.deleted(key, 100);
             sampler.stored(key, value, origin);

@@ -28,7 +28,8 @@ pub(crate) fn read<T: DeserializeOwned>(directory: &Folder, file: &str) -> Optio
 
 /// Writes the file atomically.
 async fn write(directory: &Folder, file: &str, saved: impl Serialize) -> io::Result<()> {
-    let (path, text) = (directory.path.join(file), serde_json::to_vec(&saved)?);
+    let path = directory.path.join(file);
+    let text = serde_json::to_vec(&saved)?;
     let replace = move |files: &dyn Files| files.replace(&path, &text, Survives::ProcessCrash);
     directory.disk.run(replace).await
 }
@@ -61,7 +62,8 @@ mod tests {
     #[tokio::test]
     async fn a_position_survives_a_restart() {
         let directory = tempfile::TempDir::new().expect("a scratch folder");
-        let (path, disk) = (directory.path().to_owned(), Disk::start().expect("a thread"));
+        let path = directory.path().to_owned();
+        let disk = Disk::start().expect("a thread");
         let directory = Folder { path, disk };
         assert_eq!(read::<String>(&directory, "position"), None);
         for text in ["log.000001", "log.000002"] {

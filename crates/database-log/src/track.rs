@@ -91,7 +91,9 @@ async fn follow<P>(
     mut reached: impl FnMut(P),
 ) -> io::Result<()> {
     while let Some(mut next) = read.recv().await {
-        if let Some(database) = database.filter(|_| *next.stage.borrow() < stage) {
+        if let Some(database) = database
+            && *next.stage.borrow() < stage
+        {
             database.status().begin(next.committed_us);
         }
         next.stage

@@ -147,7 +147,11 @@ fn serving<'l>(list: &'l List, port: &str) -> Vec<Serving<'l>> {
                 serving,
                 terminating,
             } = endpoint.conditions;
-            let (Some(host), true) = (endpoint.addresses.first(), serving.or(ready).unwrap_or(true)) else {
+            let is_serving = serving.or(ready).unwrap_or(true);
+            if !is_serving {
+                continue;
+            }
+            let Some(host) = endpoint.addresses.first() else {
                 continue;
             };
             found.push(Serving {

@@ -252,7 +252,8 @@ impl Resolver {
 
     /// The names of the servers in use that their source no longer lists.
     pub fn unlisted(&self) -> BTreeSet<String> {
-        let (standings, table) = (self.0.standings.lock(), self.table());
+        let standings = self.0.standings.lock();
+        let table = self.table();
         let mut unlisted = BTreeSet::new();
         for (query, state) in standings.iter() {
             if let (Some(Answer::Members(used)), Some((found, _))) = (table.get(query), &state.latest) {
@@ -339,14 +340,16 @@ impl Resolver {
     /// Repeats the DNS lookups that are `wanted` at once, for example because a server cannot be reached. A lookup that
     /// has failed for long keeps its own pace.
     pub fn ask_again(&self, wanted: impl Fn(&Query) -> bool) {
-        let (mut standings, mut is_due) = (self.0.standings.lock(), false);
+        let mut standings = self.0.standings.lock();
+        let mut is_due = false;
         for (query, state) in standings.iter_mut() {
             if query.is_for_dns()
                 && wanted(query)
                 && state.due.is_some()
                 && state.failures < FAILURES_WITHOUT_PAUSE
             {
-                (state.due, is_due) = (Some(clock::now()), true);
+                state.due = Some(clock::now());
+                is_due = true;
             }
         }
         drop(standings);
@@ -362,7 +365,7 @@ impl Resolver {
         }
     }
 
-    /// Waits until the unresolved `queries` have been looked up, for at most `patience`.
+    /// Waits until the unresolved `queries` have been looked up, for at most `timeout`.
     pub fn ask(&self, queries: &BTreeSet<Query>, timeout: Duration) {
         let table = self.table();
         let unknown: Vec<_> = queries
@@ -702,7 +705,8 @@ mod tests {
             let together = Barrier::new(SOURCES);
             std::thread::scope(|threads| {
                 for number in 0..SOURCES {
-                    let (resolver, together) = (&resolver, &together);
+                    let resolver = &resolver;
+                    let together = &together;
                     threads.spawn(move || {
                         let members =
                             Answer::members([DiscoveredServer::at(format!("cache-{number}:11211"))]);

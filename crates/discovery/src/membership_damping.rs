@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_list_changes_little_by_itself() {
-        let (young, old) = (SETTLE / 2, SETTLE);
+        let young = SETTLE / 2;
+        let old = SETTLE;
         let all_answer = ("", Duration::ZERO);
         assert_eq!(
             check("a b", "a b c", young, all_answer, ""),
@@ -193,7 +194,8 @@ mod tests {
 
     #[test]
     fn a_new_address_takes_the_place_of_one_that_is_unlisted_and_silent() {
-        let (mut damping, now) = (MembershipDamping::default(), clock::now());
+        let mut damping = MembershipDamping::default();
+        let now = clock::now();
         let mut next = |used: &str, found: &str, silent: &str| {
             let standing = |member: &DiscoveredServer| match silent.contains(&member.name) {
                 true => Standing::Silent,

@@ -10,7 +10,8 @@ use crate::{Command, EMPTY, Inner, LookupError, sleep_until};
 
 /// Starts the task, which ends with the simulated process.
 pub(crate) fn start(inner: &Arc<Inner>) -> mpsc::UnboundedSender<Command> {
-    let (inner, (sender, mut commands)) = (Arc::clone(inner), mpsc::unbounded_channel());
+    let inner = Arc::clone(inner);
+    let (sender, mut commands) = mpsc::unbounded_channel();
     host::spawn(async move {
         loop {
             tokio::select! {

@@ -267,7 +267,8 @@ impl Policy {
     /// Returns the hits that the small queue would gain with a much larger share, for each `LOST_WITHIN` of
     /// the memory. Items that wait long for their read gain nothing from a little more.
     fn distant_hits(&self) -> f64 {
-        let (mut hits, mut best) = (0.0, 0.0_f64);
+        let mut hits = 0.0;
+        let mut best = 0.0_f64;
         for (missed, ages) in self.small_missed.iter().zip(1..=GHOST_AGES) {
             hits += missed;
             let share = f64::from(ages) * self.share_per_age;
@@ -279,14 +280,16 @@ impl Policy {
     }
 
     fn adapt(&mut self, all_items: f64, all_bytes: f64) {
-        let ([unread, once, main], bytes) = (self.lost_hits, self.evicted_bytes);
+        let [unread, once, main] = self.lost_hits;
+        let bytes = self.evicted_bytes;
         let mean_evicted = bytes.iter().sum::<f64>() / self.evicted_items;
         self.share_per_age = (mean_evicted * all_items / all_bytes).max(1.0) / f64::from(GHOST_AGES);
         // Pad the evicted bytes, so that a queue with few evictions appears to lose almost no hits. The
         // policy then tries evicting more from it.
         let extra = all_bytes / 200.0;
         let small = (unread + once).max(self.distant_hits()) / (bytes[0] + bytes[1] + extra);
-        let (once, main) = (once / (bytes[1] + extra / 8.0), main / (bytes[2] + extra));
+        let once = once / (bytes[1] + extra / 8.0);
+        let main = main / (bytes[2] + extra);
         let steps = if small > GROWS_ABOVE * main {
             let signal = (small - GROWS_ABOVE * main) * mean_evicted / LOST_PER_STEP;
             (signal * signal.max(WEAK_GROWTH)).min(GROWTH_STEPS_MAX)

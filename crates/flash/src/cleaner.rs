@@ -66,7 +66,8 @@ fn rescue(shared: &Shared, mut from: u64, number: u64, now: u32) -> bool {
 
 /// Writes a record again, unless it has expired or its key has changed since it was read.
 fn move_record(shared: &Shared, record: &Record, place: Place, now: u32) -> bool {
-    let (hash, attributes) = (shared.hash(record.key()), record.attributes());
+    let hash = shared.hash(record.key());
+    let attributes = record.attributes();
     let mut part = shared.part(hash);
     let mut log = shared.log.lock();
     if log.find(&part, hash) != Some(place) {

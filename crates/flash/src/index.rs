@@ -129,7 +129,8 @@ impl Part {
             self.sweep += 1;
         }
         if self.sweep == self.tables.len() {
-            (self.sweep, self.sweep_began) = (0, passed);
+            self.sweep = 0;
+            self.sweep_began = passed;
         }
     }
 
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn an_item_takes_less_than_twelve_bytes() {
-        let (size, item) = (1 << 20, 16);
+        let size = 1 << 20;
+        let item = 16;
         let mut part = Part::new(tables_for(size * 64, 1));
         let mut rng = SmallRng::seed_from_u64(1);
         let mut head = 1;

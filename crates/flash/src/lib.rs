@@ -231,7 +231,8 @@ impl Flash {
             log.give_up(2 * mean.max(1));
         }
         let appended = shared.append(&mut log, key, attributes, value_len, write);
-        let (tail, memory) = (log.tail(), part.memory_bytes());
+        let tail = log.tail();
+        let memory = part.memory_bytes();
         let before = match appended {
             Some(place) => part.insert(hash, place, tail, |place| log.holds(place)),
             None => part.remove(hash, tail),
@@ -345,7 +346,7 @@ impl Flash {
             || index > self.shared.index_bytes_max.load(Ordering::Relaxed) / 8 * 7
     }
 
-    /// Blocks for up to `patience` while the write buffer is full. Returns `true` if it still is.
+    /// Blocks for up to `timeout` while the write buffer is full. Returns `true` if it still is.
     #[must_use]
     pub fn is_still_behind(&self, timeout: Duration) -> bool {
         let mut log = self.shared.log.lock();
@@ -383,7 +384,8 @@ impl Flash {
         } = &*self.shared;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let log = self.shared.log.lock();
-        let (totals, index_bytes) = (log.segments.totals, of(&self.shared.index_bytes));
+        let totals = log.segments.totals;
+        let index_bytes = of(&self.shared.index_bytes);
         let full_segments = (log.segments.slots().len() - log.segments.free_slots() - 1) as u64;
         Figures {
             items: totals.items,

@@ -308,7 +308,9 @@ impl Log {
     pub(crate) fn excerpt(&self, place: Place) -> Excerpt {
         let end = (place.position + place.units).min(self.head());
         let len = usize::try_from(end.saturating_sub(place.position)).unwrap_or(0) * UNIT_BYTES;
-        let (mut bytes, mut missing, mut done) = (Vec::new(), Vec::<(Range<usize>, u64)>::new(), 0);
+        let mut bytes = Vec::new();
+        let mut missing = Vec::<(Range<usize>, u64)>::new();
+        let mut done = 0;
         while done < len {
             let position = place.position + (done / UNIT_BYTES) as u64;
             let number = position / SEGMENT_UNITS;

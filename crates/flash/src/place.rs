@@ -77,7 +77,8 @@ fn units_of(code: u64) -> u64 {
         return code;
     }
     let above = code - EXACT_UNITS - 1;
-    let (octave, quarters) = (above / 4 + 3, above % 4 + 1);
+    let octave = above / 4 + 3;
+    let quarters = above % 4 + 1;
     (1 << octave) + quarters * (1 << (octave - 2))
 }
 

@@ -103,7 +103,8 @@ impl Readers {
     /// Queues a flash read. Returns `None` if the queue is full or closed, or the drive has stalled.
     pub(crate) fn enqueue(&self, job: Job) -> Option<Pending> {
         let mut queue = self.queue.lock();
-        let (now, is_short) = (queue.ticks, job.excerpt.len <= SHORT_BYTES_MAX);
+        let now = queue.ticks;
+        let is_short = job.excerpt.len <= SHORT_BYTES_MAX;
         let mut running = queue.running.iter().flatten();
         let is_stalled = is_short
             && running

@@ -163,7 +163,8 @@ fn decode_slots(mut bytes: &[u8]) -> Option<Vec<Slot>> {
     let mut slots = Vec::new();
     while let Some((fixed, rest)) = bytes.split_first_chunk::<20>() {
         let mut numbers = fours(&fixed[8..]);
-        let (last_expiry, half_expiry) = (numbers.next()?, numbers.next()?);
+        let last_expiry = numbers.next()?;
+        let half_expiry = numbers.next()?;
         let (replicas, rest) = rest.split_at_checked(numbers.next()? as usize * size_of::<u16>())?;
         let replicas = replicas
             .as_chunks::<2>()

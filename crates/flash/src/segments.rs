@@ -99,7 +99,8 @@ impl Segments {
             .filter(|number| numbers.contains(number));
         let first = used.min().unwrap_or(next);
         let mut by_number: VecDeque<u32> = (first..next).map(|_number| NO_SLOT).collect();
-        let (mut free, mut totals) = (VecDeque::new(), Totals::default());
+        let mut free = VecDeque::new();
+        let mut totals = Totals::default();
         for (at, slot) in (0..).zip(&mut slots) {
             if numbers.contains(&slot.number) {
                 by_number[usize::try_from(slot.number - first).unwrap_or(0)] = at;
@@ -285,7 +286,8 @@ impl Segments {
         for _slot in 0..count.min(self.slots.len()) {
             self.inspected = (self.inspected + 1) % self.slots.len();
             let slot = &self.slots[self.inspected];
-            let (number, cost) = (slot.number, slot.cost_units());
+            let number = slot.number;
+            let cost = slot.cost_units();
             if number == 0 || number >= before {
                 continue;
             }

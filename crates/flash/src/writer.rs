@@ -33,7 +33,8 @@ pub(crate) fn write_segments(shared: &Shared) {
             shared.sealed.wait(&mut log);
             continue;
         }
-        let (mut is_written, is_paused) = (false, log.is_paused());
+        let mut is_written = false;
+        let is_paused = log.is_paused();
         if let Some(offset) = log.offset(segment.number).filter(|_offset| !is_paused) {
             match MutexGuard::unlocked(&mut log, || shared.device.write(&segment.bytes, offset)) {
                 Ok(()) => is_written = true,

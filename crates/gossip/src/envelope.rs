@@ -188,8 +188,10 @@ impl Envelope {
         if name != self.cluster.as_bytes() {
             // The cluster name in the packet will be logged, so accept it only if it is short and printable.
             let is_name = name.len() <= NAME_MAX && name.iter().all(u8::is_ascii_graphic);
-            let name = str::from_utf8(name).ok().filter(|_| is_name);
-            return Err(name.map_or(Refused::Garbage, |name| Refused::OtherCluster(name.to_owned())));
+            return Err(match str::from_utf8(name) {
+                Ok(name) if is_name => Refused::OtherCluster(name.to_owned()),
+                _ => Refused::Garbage,
+            });
         }
         let is_true = self.keyed.clone().chain_update(signed).verify_truncated_left(tag);
         is_true.map_err(|_forged| Refused::OtherKey)?;

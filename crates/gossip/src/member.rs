@@ -141,7 +141,8 @@ impl Runtime<Node> for Outside {
             ..
         } = &event
         {
-            let (to, incarnation) = (*member_id, *incarnation);
+            let to = *member_id;
+            let incarnation = *incarnation;
             self.set_timer(
                 Event::Appeal {
                     to,

@@ -73,8 +73,10 @@ impl Roster {
     pub(crate) fn update(&mut self, gossip: &Gossip, told_by: Option<SocketAddr>, unix: Duration) -> bool {
         let mut has_changed = false;
         for member in gossip.others() {
-            let (node, address) = (member.id(), member.id().address());
-            let (server, standing) = (node.server(), Standing::of(node, member.state()));
+            let node = member.id();
+            let address = member.id().address();
+            let server = node.server();
+            let standing = Standing::of(node, member.state());
             let known = self.0.get(&address);
             if known.is_some_and(|known| known.standing == standing && known.server == server) {
                 continue;

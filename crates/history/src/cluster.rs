@@ -47,12 +47,16 @@ impl LastStep {
         let step = history.last[0];
         let series = history.series.iter().filter(|series| series.newest == step);
         let series = series.map(|series| {
-            let (Subject { kind, name }, point) = (&series.subject, series.get(0, step));
+            let Subject { kind, name } = &series.subject;
+            let point = series.get(0, step);
             (*kind as usize, name.clone(), point.pack())
         });
         let last = Self {
             series: series.collect(),
-            reasons: history.reasons.as_ref().map(|it| it.get(0, step).pack()),
+            reasons: history
+                .reasons
+                .as_ref()
+                .map(|reasons| reasons.get(0, step).pack()),
         };
         let all = last.point(&Subject::new(Kind::All, ""))?;
         all.get(Measure::Requests).map(|_| last)
@@ -126,7 +130,10 @@ impl ClusterHistory {
         self.sums.put(now, sums);
         if !has_lost_one {
             let mut sum = ByReason::default();
-            let packed = others.iter().chain([own]).filter_map(|it| it.reasons.as_ref());
+            let packed = others
+                .iter()
+                .chain([own])
+                .filter_map(|history| history.reasons.as_ref());
             (packed.filter_map(<Option<ByReason>>::unpack)).for_each(|reasons| sum += reasons);
             self.sums.record_reasons(sum);
         }
@@ -146,7 +153,7 @@ impl ClusterHistory {
                 .sums
                 .series
                 .iter()
-                .position(|it| it.subject == theirs.subject);
+                .position(|series| series.subject == theirs.subject);
             if let Some(place) = known.or_else(|| self.sums.place(&theirs.subject, &[])) {
                 self.sums.series[place].copy_cells(theirs, &better);
             }
@@ -163,7 +170,8 @@ impl ClusterHistory {
     /// The sums of one time range, and the machines of each of its steps.
     #[must_use]
     pub fn view(&self, range: Range) -> (View, Vec<Option<Machines>>) {
-        let (level, last) = (range as usize, &self.sums.last);
+        let level = range as usize;
+        let last = &self.sums.last;
         let first = (last[level] + 1).saturating_sub(LEVELS[level].steps as u64);
         (self.sums.view(range), self.machines.steps(level, first, last))
     }
@@ -248,7 +256,8 @@ mod tests {
             last(&cluster, Range::Hour, "memory_bytes", 6),
             json!(vec![4096.0; 6])
         );
-        let missing = |range| Vec::from_iter(cluster.view(range).1.iter().flatten().map(|it| it.missing));
+        let missing =
+            |range| Vec::from_iter(cluster.view(range).1.iter().flatten().map(|point| point.missing));
         assert_eq!(missing(Range::Hour), [0.0, 0.0, 1.0, 1.0, 1.0, 0.0]);
         assert_eq!(missing(Range::Week), [0.5]);
     }
@@ -282,7 +291,7 @@ mod tests {
         let steps = cluster.view(Range::Hour).1;
         for (counted, missing) in [(3.0, 0.0), (2.0, 1.0)] {
             let mut recorded = steps.iter().flatten();
-            assert!(recorded.any(|it| (it.counted, it.missing) == (counted, missing)));
+            assert!(recorded.any(|point| (point.counted, point.missing) == (counted, missing)));
         }
     }
 

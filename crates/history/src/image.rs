@@ -179,7 +179,9 @@ impl History {
             history.series.push(fields.steps(subject)?);
         }
         for _ in 0..fields.count(MARKS_MAX)? {
-            let (at, tone, times) = (fields.u64()?, fields.one_of(&Tone::ALL)?, fields.u32()?);
+            let at = fields.u64()?;
+            let tone = fields.one_of(&Tone::ALL)?;
+            let times = fields.u32()?;
             let mut text = fields.text()?;
             text.truncate(text.floor_char_boundary(TEXT_LEN_MAX));
             history.marks.push_back(Mark {

@@ -127,7 +127,8 @@ pub(crate) fn pack(value: f64) -> u16 {
 
 #[expect(clippy::cast_precision_loss, reason = "it has 12 significant bits")]
 pub(crate) fn unpack(code: u16) -> Option<f64> {
-    let (exponent, mantissa) = (u32::from(code) >> MANTISSA_BITS, u64::from(code) % MANTISSA);
+    let exponent = u32::from(code) >> MANTISSA_BITS;
+    let mantissa = u64::from(code) % MANTISSA;
     match (code, exponent) {
         (UNKNOWN, _) => None,
         (_, 0) => Some(mantissa as f64),

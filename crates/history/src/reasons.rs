@@ -22,7 +22,8 @@ impl Step for Option<ByReason> {
     }
 
     fn mean(steps: &[Self]) -> Self {
-        let (mut sum, mut known) = (ByReason::default(), 0.0);
+        let mut sum = ByReason::default();
+        let mut known = 0.0;
         for rates in steps.iter().flatten() {
             sum += *rates;
             known += 1.0;

@@ -166,7 +166,8 @@ fn a_file_gives_back_the_same_history_or_none() {
     history.mark(START, Tone::Warn, "a configuration with an error");
     let restart = history.mark_with_cost(START, Tone::Warn, "b restarted empty", "restart");
     let (_, cost) = history.cost_mut(restart).unwrap();
-    (cost.hits_lost, cost.normal_after_seconds) = (12_400, Some(180));
+    cost.hits_lost = 12_400;
+    cost.normal_after_seconds = Some(180);
     history.record_reasons(ByReason::from_fn(|_| 2.0));
     crate::save(directory.path(), &history).unwrap();
     crate::save(directory.path(), &history).unwrap();
@@ -183,7 +184,8 @@ fn a_file_of_format_1_opens_whole() {
     let bytes = include_bytes!("../../../tests/stored/history-1/history");
     let history = History::from_bytes(bytes).unwrap();
     // Format 2 has the same fields after its number, and then its own.
-    let (from, to) = (b"hearth history\n".len() + 4, bytes.len() - 4);
+    let from = b"hearth history\n".len() + 4;
+    let to = bytes.len() - 4;
     assert_eq!(history.to_bytes()[from..to], bytes[from..to]);
     let view = serde_json::to_value(history.view(Range::Hour)).unwrap();
     assert!(

@@ -74,7 +74,8 @@ impl Figures {
                 .collect()
         };
         let hit_rate = |point: &Point| {
-            let (hits, misses) = (point.get(Measure::Hits)?, point.get(Measure::Misses)?);
+            let hits = point.get(Measure::Hits)?;
+            let misses = point.get(Measure::Misses)?;
             (hits + misses > 0.0).then(|| rounded(hits / (hits + misses), 1e5))
         };
         Self {
@@ -95,7 +96,8 @@ impl Figures {
 impl View {
     pub(crate) fn new(history: &History, range: Range) -> Self {
         let index = range as usize;
-        let (level, last) = (LEVELS[index], history.last[index]);
+        let level = LEVELS[index];
+        let last = history.last[index];
         let first = (last + 1).saturating_sub(level.steps as u64);
         let first_unix = first * level.seconds;
         let series = history.series.iter();

@@ -10,7 +10,7 @@ use atomic_file::Survives;
 pub trait Files: Send + Sync {
     /// The whole contents of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// The paths of the files and directories in `folder`, sorted.
+    /// The paths of the files and directories in `directory`, sorted.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     /// Replaces or creates a file in one step.
     fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;

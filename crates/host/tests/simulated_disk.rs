@@ -15,7 +15,8 @@ fn a_power_failure_keeps_what_was_synced_and_may_lose_the_rest() {
                 ..Setup::default()
             },
             async {
-                let (disk, path) = (Disk::start().unwrap(), Path::new("/state/log"));
+                let disk = Disk::start().unwrap();
+                let path = Path::new("/state/log");
                 let files = disk.files();
                 files.create_folder(Path::new("/state")).unwrap();
                 files.append(path, b"synced", Survives::PowerFailure).unwrap();

@@ -80,8 +80,10 @@ impl Kinds {
         self.unlearned = 0;
         let stems = stems::find(self.keys.iter().map(Vec::as_slice), self.delimiter, &self.stems);
         let has_changed = std::mem::replace(&mut self.stems, stems) != self.stems;
-        for key in self.keys.iter().filter(|_| has_changed) {
-            self.census.count(self.beginnings(key)[0], key);
+        if has_changed {
+            for key in &self.keys {
+                self.census.count(self.beginnings(key)[0], key);
+            }
         }
         has_changed
     }

@@ -76,7 +76,8 @@ pub(crate) fn without_address(key: &[u8]) -> &[u8] {
 pub(crate) fn name_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> {
     // One person can have many keys, so their number does not keep an address out of the names.
     let key = Some(without_address(key)).filter(|key| key.len() > from)?;
-    let (mut start, mut named) = (from, None);
+    let mut start = from;
+    let mut named = None;
     loop {
         let end = part_end(key, start, delimiter);
         let part = &key[start..end.map_or(key.len(), |end| end - 1)];
@@ -88,7 +89,8 @@ pub(crate) fn name_end(key: &[u8], from: usize, delimiter: u8) -> Option<usize> 
                 if key[end - 1] == delimiter || !key[end..].contains(&delimiter) {
                     return Some(end);
                 }
-                (start, named) = (end, Some(end));
+                start = end;
+                named = Some(end);
             }
             _ => return named.or_else(|| Some(start + word_before_number(part)?)),
         }

@@ -76,7 +76,8 @@ impl Search<'_> {
     /// Looks at the parts of `keys` that follow their common first `from` bytes. Returns whether names that go on there
     /// tell kinds apart.
     fn after(&mut self, keys: &[&[u8]], from: usize, depth: usize) -> bool {
-        let (mut named, mut unnamed) = (Groups::new(), Groups::new());
+        let mut named = Groups::new();
+        let mut unnamed = Groups::new();
         for key in keys {
             match (
                 name_end(key, from, self.delimiter),
@@ -111,12 +112,11 @@ impl Search<'_> {
                 || is_namespace(name)
                 || have_one_version(group, name.len())
         });
-        let named = Vec::from_iter(named.map(|group| (group, true)));
-        let constants = unnamed
-            .iter()
-            .filter(|_| are_constants)
-            .map(|(stem, group)| ((stem, &group[..]), false));
-        for ((stem, group), is_word) in named.into_iter().chain(constants) {
+        let mut stems_found = Vec::from_iter(named.map(|group| (group, true)));
+        if are_constants {
+            stems_found.extend(unnamed.iter().map(|(stem, group)| ((stem, &group[..]), false)));
+        }
+        for ((stem, group), is_word) in stems_found {
             if group.len() < KEYS_MIN / 2 || depth == DEPTH_MAX {
                 continue;
             }

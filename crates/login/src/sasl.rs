@@ -100,7 +100,8 @@ impl Exchange {
             (Self::CramMd5 { challenge }, Some(users)) => {
                 let blank = data.iter().rposition(|byte| *byte == b' ');
                 blank.is_some_and(|blank| {
-                    let (user, digest) = (&data[..blank], &data[blank + 1..]);
+                    let user = &data[..blank];
+                    let digest = &data[blank + 1..];
                     users.allow_proof(user, digest, |password| hmac_md5(password, challenge.as_bytes()))
                 })
             }
@@ -117,7 +118,9 @@ impl Exchange {
 /// or equal to `user`.
 fn plain(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut parts = data.split(|byte| *byte == 0);
-    let (acts_as, user, password) = (parts.next()?, parts.next()?, parts.next()?);
+    let acts_as = parts.next()?;
+    let user = parts.next()?;
+    let password = parts.next()?;
     let is_whole = parts.next().is_none() && (acts_as.is_empty() || acts_as == user);
     is_whole.then_some((user, password))
 }

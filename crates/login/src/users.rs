@@ -97,7 +97,8 @@ fn parse(text: &[u8]) -> Result<Arc<[User]>, String> {
         }
         let colon = line.iter().position(|byte| *byte == b':');
         let colon = colon.ok_or_else(|| format!("line {number}: expected user:password"))?;
-        let (name, password) = (line[..colon].trim_ascii(), &line[colon + 1..]);
+        let name = line[..colon].trim_ascii();
+        let password = &line[colon + 1..];
         // Trailing spaces may be part of the password or left by an editor, so accept the password with and
         // without them.
         let trimmed = password.trim_ascii_end();

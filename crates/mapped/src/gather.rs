@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn parts_are_written_in_order_while_their_region_is_free_for_other_use() {
-        let (mut region, mut gather) = (Region::anonymous(4096).unwrap(), Gather::default());
+        let mut region = Region::anonymous(4096).unwrap();
+        let mut gather = Gather::default();
         region[..4].copy_from_slice(b"abcd");
         assert!(gather.push(b"<") && gather.push_address_of(&region[1..3]) && gather.push(b""));
         region[0] = 0;

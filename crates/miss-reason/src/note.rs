@@ -222,7 +222,8 @@ impl Note {
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "takes the halves")]
     pub fn from_bits(bits: u64) -> Self {
-        let (at, state) = (Tick((bits >> 32) as u32), bits as u32);
+        let at = Tick((bits >> 32) as u32);
+        let state = bits as u32;
         let stored = State::Stored { expires: Tick(state) };
         let state = PLAIN_STATES.get(state as usize).copied().unwrap_or(stored);
         Self { at, state }

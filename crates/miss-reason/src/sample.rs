@@ -158,7 +158,8 @@ impl Sample {
     /// Lets [`Self::changes`] find a note. The time is rounded up, so that a block is written once a second at most.
     #[inline(always)]
     fn mark_block(&self, hash: KeyHash, note: u64) {
-        let (youngest, at) = (&self.youngest[home(hash) % PLACES / BLOCK], (note >> 32) as u32);
+        let youngest = &self.youngest[home(hash) % PLACES / BLOCK];
+        let at = (note >> 32) as u32;
         if youngest.load(Relaxed) < at {
             youngest.fetch_max(at | (Tick::PER_SECOND - 1), Relaxed);
         }
@@ -191,7 +192,8 @@ impl Sample {
     /// Counts a read that was chosen without regard to its key. The key that is read most keeps its note.
     #[inline]
     pub fn count_read(&self, hash: KeyHash) {
-        let (popular, lead) = (&self.slot(hash).popular, &self.leads[home(hash) % SLOTS]);
+        let popular = &self.slot(hash).popular;
+        let lead = &self.leads[home(hash) % SLOTS];
         match (popular.has(hash), lead.load(Relaxed)) {
             (true, LEAD_MAX..) => {}
             (true, reads) => lead.store(reads + 1, Relaxed),
@@ -369,10 +371,12 @@ impl Sample {
             let keys = self.changes(now.minus(REACH_SECONDS), noted, 0).count();
             let spare_levels = (PLACES / 4 / keys.max(1)).max(1).ilog2();
             let noted_max = u64::MAX >> noted.saturating_sub(spare_levels);
-            for place in self.places.iter().filter(|_| spare_levels > 0) {
-                // A key that has left the sample has missed writes since. Its place stays marked as used.
-                if place.key.load(Relaxed).leading_zeros() < noted {
-                    place.take(KeyHash::from_bits(u64::MAX), 0);
+            if spare_levels > 0 {
+                for place in self.places.iter() {
+                    // A key that has left the sample has missed writes since. Its place stays marked as used.
+                    if place.key.load(Relaxed).leading_zeros() < noted {
+                        place.take(KeyHash::from_bits(u64::MAX), 0);
+                    }
                 }
             }
             self.noted_max.store(noted_max, Relaxed);
@@ -462,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_popular_key_keeps_its_note_among_any_number_of_other_writes() {
-        let (sample, popular) = (Sample::default(), 0..24);
+        let sample = Sample::default();
+        let popular = 0..24;
         let read = || popular.clone().for_each(|number| sample.count_read(key(number)));
         (0..3).for_each(|_| read());
         for (at, others) in [

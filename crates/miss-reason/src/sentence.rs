@@ -149,7 +149,8 @@ pub fn sentence(misses: &ByReason, causes: &Causes, gets: f64) -> Option<String>
     let parts = Reason::ALL.map(part).into_iter().chain(futile.clone());
     let mut main = parts.max_by(|one, other| one.misses.total_cmp(&other.misses))?;
     // A crash causes both of these, one after the other. Apart, each could be smaller than an everyday reason.
-    let (away, cold) = (part(Reason::Unavailable), part(Reason::NodeCold));
+    let away = part(Reason::Unavailable);
+    let cold = part(Reason::NodeCold);
     let down =
         Some(away.clone()).filter(|away| !away.advice.is_empty() && away.misses >= DOWN_SHARE_MIN * total);
     if away.misses + cold.misses > main.misses && 2.0 * main.misses < total {

@@ -39,10 +39,8 @@ impl<L: Ord + Clone> Tally<L> {
         if sum <= 0.0 {
             return 0.0;
         }
-        let (mut rest, weights) = (
-            self.rest(total),
-            weights.iter().filter(|(_, weight)| **weight > 0.0),
-        );
+        let mut rest = self.rest(total);
+        let weights = weights.iter().filter(|(_, weight)| **weight > 0.0);
         let scale = rest as f64 / sum;
         self.divided += rest;
         let mut labels = Vec::new();
@@ -50,14 +48,17 @@ impl<L: Ord + Clone> Tally<L> {
             let (count, short) = self.counts.entry(label.clone()).or_default();
             *short += weight * scale;
             let whole = (*short as u64).min(rest);
-            (*count, *short, rest) = (*count + whole, *short - whole as f64, rest - whole);
+            *count += whole;
+            *short -= whole as f64;
+            rest -= whole;
             labels.push((label, *short));
         }
         // Rounding has left a few misses. The labels that are shortest get them.
         labels.sort_by(|one, other| other.1.total_cmp(&one.1));
         for (_, (label, _)) in (0..rest).zip(labels.iter().cycle()) {
             let (count, short) = self.counts.entry((*label).clone()).or_default();
-            (*count, *short) = (*count + 1, *short - 1.0);
+            *count += 1;
+            *short -= 1.0;
         }
         scale
     }

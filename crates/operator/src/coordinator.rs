@@ -17,10 +17,11 @@ pub(crate) fn plan(plan: &Promotion) -> Result<String, String> {
 }
 
 fn move_of_role(plan: &Promotion) -> Result<String, String> {
-    let (name, former) = (
-        &plan.name,
-        plan.former.as_ref().map_or("The coordinator", |it| &it.name),
-    );
+    let name = &plan.name;
+    let former = plan
+        .former
+        .as_ref()
+        .map_or("The coordinator", |former| &former.name);
     let mut facts = match plan.how {
         How::Unchanged => return Ok(paragraph("", &format!("{name} is the coordinator already."))),
         How::HandOver => {
@@ -58,7 +59,10 @@ fn move_of_role(plan: &Promotion) -> Result<String, String> {
 }
 
 pub(crate) fn done(promotion: &Promotion) -> String {
-    let term = promotion.coordinator.as_ref().map_or(0, |it| it.term);
+    let term = promotion
+        .coordinator
+        .as_ref()
+        .map_or(0, |coordinator| coordinator.term);
     let text = format!(
         "{} is the coordinator, in term {term}. The other routers follow without a restart.",
         promotion.name
@@ -84,14 +88,17 @@ pub(crate) fn on_machine_of<'s>(
             .address
             .iter()
             .chain([&coordinator.name])
-            .map(|it| host(it)),
+            .map(|address| host(address)),
     );
     let (server, _) = servers.find(|(_, address)| {
         let own = host(address);
         // A server may have the full name of the machine whose short name the router has.
-        hosts
-            .iter()
-            .any(|it| *it == own || own.strip_prefix(it).is_some_and(|rest| rest.starts_with('.')))
+        hosts.iter().any(|candidate| {
+            *candidate == own
+                || own
+                    .strip_prefix(candidate)
+                    .is_some_and(|rest| rest.starts_with('.'))
+        })
     })?;
     Some(format!(
         "the coordinator, {}, runs on the machine of {server}. Before you switch off that machine, run `hearth promote` at a router on another one",

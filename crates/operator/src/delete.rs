@@ -22,12 +22,12 @@ fn is_complete(dry_run: &Deletion) -> bool {
 
 /// What the delete would remove.
 pub(crate) fn preview(dry_run: &Deletion) -> String {
-    let (matching, examined) = (
-        sum(dry_run, |server| server.matching),
-        sum(dry_run, |server| server.examined),
-    );
+    let matching = sum(dry_run, |server| server.matching);
+    let examined = sum(dry_run, |server| server.examined);
     let part = share(matching, examined).map(|share| format!(" ({})", percent(share)));
-    let (matching, examined, part) = (count(matching), count(examined), part.unwrap_or_default());
+    let matching = count(matching);
+    let examined = count(examined);
+    let part = part.unwrap_or_default();
     let of = match is_complete(dry_run) {
         true => format!("the {examined} items that the servers list"),
         false => format!("a sample of {examined} items"),

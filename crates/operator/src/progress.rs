@@ -70,8 +70,13 @@ impl Watch {
     /// not from the same moment.
     pub(crate) fn look(&mut self, topology: &Topology, change: &Change, now: Instant) -> Verdict {
         let is_informed = change.doubt().is_none();
-        let (is_over, is_reached) = (change.is_over() && is_informed, self.goal.is_reached(topology));
-        self.astray_since = self.astray_since.or(Some(now)).filter(|_| is_over && !is_reached);
+        let is_over = change.is_over() && is_informed;
+        let is_reached = self.goal.is_reached(topology);
+        self.astray_since = if is_over && !is_reached {
+            self.astray_since.or(Some(now))
+        } else {
+            None
+        };
         let was_complete = std::mem::replace(&mut self.was_complete, is_over && is_reached);
         match self.astray_since {
             Some(since) if since + ASTRAY_MAX <= now => Verdict::Overtaken,
@@ -202,9 +207,15 @@ impl Bar {
         // The router has no estimate before the first items are copied, nor while it looks for late ones.
         let is_known =
             change.copied.is_some_and(|share| 0.0 < share && share < 1.0) && change.delays.is_empty();
-        let left = change.left_s.filter(|_| is_known);
-        let left = left.map(|seconds| format!(", {} left", time(seconds.max(1.0) as u64)));
-        let on_demand = change.on_demand.as_ref().filter(|_| change.delays.is_empty());
+        let left = match change.left_s {
+            Some(seconds) if is_known => Some(format!(", {} left", time(seconds.max(1.0) as u64))),
+            _ => None,
+        };
+        let on_demand = if change.delays.is_empty() {
+            change.on_demand.as_ref()
+        } else {
+            None
+        };
         let what = match on_demand.and_then(|on_demand| on_demand.old_share) {
             Some(share) => format!("old servers give {} of the hits", percent(share)),
             None => self.activity(change) + &left.unwrap_or_default(),
@@ -244,7 +255,8 @@ mod tests {
     fn verdict(servers: &[&str], change: &Value) -> Verdict {
         let servers = Vec::from_iter(servers.iter().map(|name| json!({"name": name})));
         let topology = from_value(json!({"pools": [{"servers": servers}]})).unwrap();
-        let (change, start) = (from_value(change.clone()).unwrap(), host::clock::now());
+        let change = from_value(change.clone()).unwrap();
+        let start = host::clock::now();
         let mut watch = Watch::new(Goal {
             absent: vec!["b".to_owned()],
             ..Goal::default()

@@ -145,7 +145,8 @@ impl Session {
         let refusal = serde_json::from_str::<Refusal>(&body)
             .ok()
             .filter(|refusal| !refusal.error.is_empty());
-        let (code, is_routers) = (refusal.as_ref().map(|refusal| refusal.code), refusal.is_some());
+        let code = refusal.as_ref().map(|refusal| refusal.code);
+        let is_routers = refusal.is_some();
         let why = refusal.map_or(body, |refusal| refusal.error);
         // An older router sends no code. Only its message shows whether a 404 is about the path or about a server.
         let lacks_path =

@@ -40,14 +40,16 @@ pub(crate) fn shortened(text: &str, columns: usize) -> String {
     if length <= columns {
         return text.to_owned();
     }
-    let (head, tail) = (columns / 2, columns.saturating_sub(1) / 2);
+    let head = columns / 2;
+    let tail = columns.saturating_sub(1) / 2;
     let letters = text.chars().take(head).chain(['…']);
     letters.chain(text.chars().skip(length - tail)).collect()
 }
 
 /// Breaks `text` into lines. The first begins with `lead`, and the others are indented as far.
 pub(crate) fn paragraph(lead: &str, text: &str) -> String {
-    let (indent, mut out) = (width(lead), lead.to_owned());
+    let indent = width(lead);
+    let mut out = lead.to_owned();
     let mut column = indent;
     for word in printable(text).split(' ').filter(|word| !word.is_empty()) {
         if column > indent && column + 1 + width(word) > WIDTH {
@@ -95,9 +97,11 @@ pub(crate) fn table_within<const N: usize>(room: usize, headings: [&str; N], row
     // Narrow gaps are better than a shortened address.
     let is_tight = needed > room + 2 && needed - columns.len() <= room + 1;
     let gap = if is_tight { " " } else { "  " };
-    for _ in (room + 2..needed).filter(|_| !is_tight) {
-        if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
-            *width -= 1;
+    if !is_tight {
+        for _ in room + 2..needed {
+            if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
+                *width -= 1;
+            }
         }
     }
     let mut out = String::new();

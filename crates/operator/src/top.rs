@@ -82,8 +82,8 @@ pub(crate) fn text(cluster: &Cluster, rows: usize, width: usize) -> String {
     } else if cluster.are_keys_masked {
         out += "Keys are masked. To see them, add --admin-token FILE.\n";
     }
-    let (by_requests, by_bytes): (Figure, Figure) =
-        (|row| row.requests_per_second, |row| row.bytes_per_second);
+    let by_requests: Figure = |row| row.requests_per_second;
+    let by_bytes: Figure = |row| row.bytes_per_second;
     let tables = [
         ("KEYS BY REQUESTS", keys, by_requests),
         ("KEYS BY BYTES", keys, by_bytes),

@@ -106,7 +106,8 @@ impl Clients {
     }
 
     pub(super) fn habit(&self) -> Habit {
-        let (stored, not_stored) = (self.sum(|of| of.stored), self.sum(|of| of.not_stored));
+        let stored = self.sum(|of| of.stored);
+        let not_stored = self.sum(|of| of.not_stored);
         if stored + not_stored < OUTCOMES_MIN {
             Habit::Unknown
         } else if stored * STORED_SHARE >= stored + not_stored {

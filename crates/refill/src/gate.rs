@@ -267,7 +267,11 @@ impl<T> Gate<T> {
     #[must_use]
     pub fn is_taken(&mut self, now: Micros, key: u64, client: Option<u64>) -> bool {
         self.on_time(now);
-        let own = client.filter(|_| !self.clients.share_connections());
+        let own = if self.clients.share_connections() {
+            None
+        } else {
+            client
+        };
         self.is_awaited(key) || self.reads.is_read(key, own) && !self.clients.never_store(key)
     }
 
@@ -383,8 +387,12 @@ impl<T> Gate<T> {
         // Pipelined gets are usually one multiget. They can also come from many clients, so a slow database
         // gets no such benefit of the doubt.
         let pipeline = || {
-            let read = self.reads.of_pipeline(now, request);
-            read.filter(|_| !is_slow && !self.joins(request))
+            let read = self.reads.of_pipeline(now, request)?;
+            if is_slow || self.joins(request) {
+                None
+            } else {
+                Some(read)
+            }
         };
         let read = self.reads.of_request(request).or_else(pipeline);
         read.inspect(|read| self.reads.add(*read, request)).is_some()

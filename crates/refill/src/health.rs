@@ -84,7 +84,8 @@ struct LateRun {
 impl LateRun {
     fn add(&mut self, now: Micros, took_us: f64, overtaken_by: Micros) {
         if self.count == 0 {
-            (self.since, self.leading) = (now, 0);
+            self.since = now;
+            self.leading = 0;
         }
         self.leading = self.leading.saturating_add(u32::from(overtaken_by <= LEADING_US));
         self.count = self.count.saturating_add(1);
@@ -96,7 +97,8 @@ impl LateRun {
     fn end(&mut self, now: Micros) {
         if self.count > 0 {
             self.false_alarm = (self.false_alarm_us(now).max(self.span_us(self.last)), now);
-            (self.count, self.sum_us) = (0, 0.0);
+            self.count = 0;
+            self.sum_us = 0.0;
         }
     }
 
@@ -121,7 +123,8 @@ impl LateRun {
     /// Starts again if the answers have been too sparse for too long, so that they do not dilute later ones.
     fn forget_sparse(&mut self, now: Micros) {
         if self.count >= LATE_ANSWERS && self.sum_us < LATE_READS_MIN * self.span_us(now) {
-            (self.count, self.sum_us) = (0, 0.0);
+            self.count = 0;
+            self.sum_us = 0.0;
         }
     }
 }
@@ -309,7 +312,8 @@ impl Health {
             self.begin(now, Limit::for_queue(now, 0.0, recent_us, recent_us));
         }
         if let Some(slow) = &mut self.slow {
-            (slow.is_outage, slow.reached_at) = (true, now);
+            slow.is_outage = true;
+            slow.reached_at = now;
         }
     }
 

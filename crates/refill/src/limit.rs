@@ -238,7 +238,11 @@ impl Limit {
         let responses = self.responses;
         self.begin(now);
         let is_reached = responses.in_flight_max >= self.get();
-        self.reached_since = self.reached_since.or(Some(now)).filter(|_| is_reached);
+        self.reached_since = if is_reached {
+            self.reached_since.or(Some(now))
+        } else {
+            None
+        };
         let mean_us = responses.mean_us();
         let unloaded_us = *self.unloaded_us.get_or_insert(mean_us);
         if (responses.in_flight_max as f64) < self.limit / 2.0 {

@@ -155,7 +155,10 @@ impl Reads {
     /// Returns the number and the start of the latest read of a request's connection, unless it is overdue.
     fn latest(&self, request: &Request<'_>) -> Option<(u64, &Read)> {
         let number = *self.latest.get(&request.connection?)?;
-        Some((number, self.get(number).filter(|_| number >= self.first_current)?))
+        if number < self.first_current {
+            return None;
+        }
+        Some((number, self.get(number)?))
     }
 
     /// Returns the read that earlier misses of the same request have begun.
@@ -193,13 +196,19 @@ impl Reads {
     /// If the request's connection is already reading all its keys, counts the repeated miss. Returns how often
     /// that has happened.
     pub(super) fn repeat(&mut self, request: &Request<'_>) -> Option<u32> {
-        let connection = Some(request.connection.filter(|_| request.is_storable)?);
+        if !request.is_storable {
+            return None;
+        }
+        let connection = Some(request.connection?);
         let own = |key: &u64| {
             let own = self.current(*key).find(|(_, read)| read.connection == connection);
             own.map(|(reader, _)| reader.read)
         };
         let (first, others) = request.keys.split_first()?;
-        let number = own(first).filter(|_| others.iter().all(|key| own(key).is_some()))?;
+        let number = own(first)?;
+        if !others.iter().all(|key| own(key).is_some()) {
+            return None;
+        }
         let readers = self.of_key.get_mut(first)?;
         let reader = readers.iter_mut().find(|reader| reader.read == number)?;
         reader.repeats = reader.repeats.saturating_add(1);

@@ -206,7 +206,8 @@ fn a_pause_that_delays_all_reads_once_is_no_queue() {
 /// Runs 40 workers that miss new keys for 40 s. `database` gets the start of a read and returns its end.
 /// Returns the most reads in progress in the last 15 s, and the time of the last refusal.
 fn forty_workers(mut database: impl FnMut(Micros) -> Micros) -> (usize, Micros) {
-    let (mut gate, mut reads) = (gate(), Vec::new());
+    let mut gate = gate();
+    let mut reads = Vec::new();
     let (mut idle, mut key, mut most, mut refused_at) = (40, 0, 0, 0);
     for now in (0..40_000 * MS).step_by(5000) {
         for (key, _) in reads.extract_if(.., |(_, end)| *end <= now) {
@@ -222,7 +223,10 @@ fn forty_workers(mut database: impl FnMut(Micros) -> Micros) -> (usize, Micros) 
         }
         for (key, outcome) in gate.decided() {
             match outcome {
-                Outcome::Refused => (idle, refused_at) = (idle + 1, now),
+                Outcome::Refused => {
+                    idle += 1;
+                    refused_at = now;
+                }
                 _ => reads.push((key, database(now))),
             }
         }
@@ -361,7 +365,9 @@ fn every_waiting_client_gets_one_decision_in_time() {
             waiting_max: 20,
         };
         let mut gate: Gate<(usize, Micros)> = Gate::new(settings);
-        let (mut now, mut waits, mut found) = (START, 0, vec![0; 4000]);
+        let mut now = START;
+        let mut waits = 0;
+        let mut found = vec![0; 4000];
         for step in 0..4000 {
             now += random.next() % (2 * MS);
             let keys: Vec<u64> = (0..=random.next() % 3).map(|_| random.next() % 50).collect();
@@ -406,7 +412,9 @@ fn every_waiting_client_gets_one_decision_in_time() {
 #[test]
 fn the_limit_stays_in_its_bounds_whatever_responses_come() {
     for seed in 0..40 {
-        let (mut random, mut limit, mut now) = (Random(seed), Limit::default(), START);
+        let mut random = Random(seed);
+        let mut limit = Limit::default();
+        let mut now = START;
         for _ in 0..5000 {
             now += random.next() % (20 * MS);
             let took = random.next() % (1 << (random.next() % 24));

@@ -15,7 +15,8 @@ mod tests {
 
     #[test]
     fn tasks_that_end_at_different_times_wake_together_within_one_period() {
-        let (origin, ms) = (crate::clock::now(), Duration::from_millis);
+        let origin = crate::clock::now();
+        let ms = Duration::from_millis;
         for (now, next) in [(0, 200), (3, 200), (199, 200), (200, 400), (9050, 9200)] {
             assert_eq!(next_beat(origin, ms(200), origin + ms(now)), origin + ms(next));
         }

@@ -44,7 +44,8 @@ impl Name {
         self.error = answer.as_ref().err().map(ToString::to_string);
         if let Ok(mut found) = answer {
             found.truncate(ADDRESSES_MAX);
-            self.failed.retain(|ip| found.iter().any(|it| it.ip() == *ip));
+            self.failed
+                .retain(|ip| found.iter().any(|address| address.ip() == *ip));
             self.addresses = found;
         }
     }
@@ -72,7 +73,8 @@ fn start_lookup(host: &str) -> watch::Receiver<Name> {
     let name = names.entry(host.to_owned()).or_default();
     if name.borrow().asked_at.is_none() {
         name.send_modify(|name| name.asked_at = Some(clock::now()));
-        let (host, result) = (host.to_owned(), name.clone());
+        let host = host.to_owned();
+        let result = name.clone();
         let look_up = move || {
             let answer = ask_system(&host);
             result.send_modify(|name| name.record(answer));
@@ -104,7 +106,7 @@ pub async fn current_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAd
     }
 }
 
-/// Like [`current_addresses`], but returns the last addresses if the lookup fails or has taken longer than `patience`.
+/// Like [`current_addresses`], but returns the last addresses if the lookup fails or has taken longer than `time_limit`.
 pub async fn addresses(host: &str, port: u16, time_limit: Duration) -> io::Result<Vec<SocketAddr>> {
     let asked_at = NAMES.lock().get(host).and_then(|name| name.borrow().asked_at);
     let waited = asked_at.map(clock::since).unwrap_or_default();
@@ -126,7 +128,8 @@ pub async fn addresses(host: &str, port: u16, time_limit: Duration) -> io::Resul
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let (host, port) = split(address)?;
     let addresses = addresses(host, port, LOOKUP_TIMEOUT).await?;
-    let (mut waiting, mut attempts) = (addresses.iter(), JoinSet::new());
+    let mut waiting = addresses.iter();
+    let mut attempts = JoinSet::new();
     let mut failure = io::Error::from(io::ErrorKind::NotFound);
     loop {
         if let Some(&next) = waiting.next() {
@@ -217,7 +220,7 @@ mod tests {
             let found = addresses("slow.test", 7, Duration::from_secs(30)).await;
             assert_eq!(
                 found.ok(),
-                expected.map(|it| vec![at(it, 7)]),
+                expected.map(|ip| vec![at(ip, 7)]),
                 "{last:?} {answer:?}"
             );
         }

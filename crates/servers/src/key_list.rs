@@ -146,7 +146,7 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     /// Reads the list at full speed, and keeps the lines that are `wanted` for [`Self::next`]. While a slow reader has
     /// memcached's list, any other request for a list blocks a thread of that server.
     ///
-    /// If neither `folder` nor a temporary directory has room for all lines, the rest stays with the server, and is not filtered.
+    /// If neither `directory` nor a temporary directory has room for all lines, the rest stays with the server, and is not filtered.
     pub async fn read_ahead(
         &mut self,
         directory: &Path,
@@ -204,7 +204,12 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
                     continue;
                 }
             };
-            match line.strip_prefix(b"VERSION ").filter(|_| self.awaits_version) {
+            let version = if self.awaits_version {
+                line.strip_prefix(b"VERSION ")
+            } else {
+                None
+            };
+            match version {
                 Some(version) if Version::read(version).is_some_and(|version| version < ENDS_LISTS) => {
                     self.awaits_version = false;
                 }
@@ -302,7 +307,9 @@ mod tests {
     async fn keys(version: &'static str, replies: &'static [&'static str]) -> Result<usize, InspectError> {
         let (near, far) = tokio::io::duplex(1024);
         tokio::spawn(async move {
-            let (mut far, mut line, mut round) = (BufReader::new(far), String::new(), 0);
+            let mut far = BufReader::new(far);
+            let mut line = String::new();
+            let mut round = 0;
             while far.read_line(&mut line).await.unwrap() > 0 {
                 let reply = match std::mem::take(&mut line).trim_end() {
                     "version" => format!("VERSION {version}~"),
@@ -318,7 +325,8 @@ mod tests {
             }
         });
         let connection = Connection::over(Box::new(near), Duration::from_secs(5));
-        let (mut list, mut count) = (KeyList::begin(connection).await?, 0);
+        let mut list = KeyList::begin(connection).await?;
+        let mut count = 0;
         while list.next().await?.is_some() {
             count += 1;
         }

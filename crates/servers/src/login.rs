@@ -116,7 +116,8 @@ fn command(line: &[u8]) -> io::Result<Vec<u8>> {
 async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), command: &[u8]) -> io::Result<String> {
     stream.write_all(command).await?;
     stream.flush().await?;
-    let (mut line, mut length) = ([0; LINE_MAX_BYTES], 0);
+    let mut line = [0; LINE_MAX_BYTES];
+    let mut length = 0;
     while !line[..length].ends_with(b"\n") {
         match stream.read(&mut line[length..]).await? {
             0 => {

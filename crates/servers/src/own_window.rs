@@ -88,7 +88,8 @@ impl Limit {
 
     /// Learns that the server has needed `took` while it had `backlog` bytes of the work.
     fn note(&mut self, backlog: usize, took: Duration) {
-        (self.quickest, self.rest) = (self.quickest.min(took), took * (CROWDED_PART - 1));
+        self.quickest = self.quickest.min(took);
+        self.rest = took * (CROWDED_PART - 1);
         let queued = took - self.quickest;
         let fitting = backlog as u128 * self.queueing.as_micros() / queued.as_micros().max(1);
         let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
@@ -146,10 +147,8 @@ impl OwnWindow {
 
     fn try_to_enter(&self, least: usize, wanted: usize) -> Option<Room<'_>> {
         let mut limit = self.limit.lock();
-        let (bytes, earlier_bytes) = (
-            limit.grant(least, wanted, self.clients.window_bytes())?,
-            limit.used_bytes,
-        );
+        let bytes = limit.grant(least, wanted, self.clients.window_bytes())?;
+        let earlier_bytes = limit.used_bytes;
         limit.used_bytes += bytes;
         Some(Room {
             window: self,
@@ -176,7 +175,8 @@ impl Room<'_> {
 
     /// Ends a portion that has used all its room and all its time.
     pub fn end(self) {
-        let (bytes, took) = (self.bytes, clock::now() - self.since);
+        let bytes = self.bytes;
+        let took = clock::now() - self.since;
         self.end_after(bytes, took);
     }
 }

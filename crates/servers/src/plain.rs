@@ -21,7 +21,7 @@ const UNANSWERED_MAX: u32 = 3;
 pub type Connection = client::Connection<Box<dyn Stream>>;
 
 /// Opens a separate connection, including the TLS handshake and the login, within the server's connect
-/// timeout. `patience` is its read timeout.
+/// timeout. `timeout` is its read timeout.
 pub async fn connection(destination: &Server, tls: &Tls, timeout: Duration) -> io::Result<Connection> {
     Ok(client::Connection::over(
         stream(destination, tls, timeout).await?,
@@ -75,7 +75,7 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 }
 
 /// Connects to the first of `addresses` that accepts. They may be different caches, so all connections must prefer the
-/// same one. With `patience`, each address gets a share of that time, and the runtime needs a timer.
+/// same one. With `time_limit`, each address gets a share of that time, and the runtime needs a timer.
 #[doc(hidden)]
 pub async fn tcp_in_order(addresses: &[SocketAddr], time_limit: Option<Duration>) -> io::Result<TcpStream> {
     let (others, last) = addresses.split_at(addresses.len().saturating_sub(1));

@@ -20,7 +20,8 @@ impl ReplyTimes {
         let mut samples = self.0.lock();
         samples.replied_at_us = now_us;
         if samples.newest_at_us + took_us <= now_us {
-            (samples.took_us, samples.newest_at_us) = ([samples.took_us[1], took_us], now_us);
+            samples.took_us = [samples.took_us[1], took_us];
+            samples.newest_at_us = now_us;
         }
     }
 

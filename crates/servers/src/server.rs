@@ -200,7 +200,11 @@ pub fn read_zone(text: &str) -> Result<String, String> {
 /// Splits `@ZONE` off an address. In a path or a key of etcd, `@` is an ordinary character.
 fn split_zone(text: &str) -> (&str, Option<String>) {
     let may_have_zone = !text.starts_with("unix:") && !text.starts_with("etcd+");
-    let parts = text.rsplit_once('@').filter(|_| may_have_zone);
+    let parts = if may_have_zone {
+        text.rsplit_once('@')
+    } else {
+        None
+    };
     let parts = parts.and_then(|(address, zone)| Some((address.trim_end(), read_zone(zone).ok()?)));
     parts.map_or((text, None), |(address, zone)| (address, Some(zone)))
 }

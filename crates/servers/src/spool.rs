@@ -41,7 +41,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Adds a line. Returns false if no further line should be added, because neither `folder` nor a temporary directory has
+    /// Adds a line. Returns false if no further line should be added, because neither `directory` nor a temporary directory has
     /// room.
     pub(crate) async fn push(&mut self, line: &[u8], directory: &Path) -> bool {
         self.back.extend_from_slice(line);
@@ -51,8 +51,10 @@ impl Spool {
     }
 
     async fn write(&mut self, directory: &Path) -> io::Result<()> {
-        let (file, directory) = (self.file.clone(), directory.to_owned());
-        let (block, at) = (self.back.to_vec(), self.written_bytes);
+        let file = self.file.clone();
+        let directory = directory.to_owned();
+        let block = self.back.to_vec();
+        let at = self.written_bytes;
         let written = spawn_blocking(move || {
             let directories = [directory, std::env::temp_dir(), PathBuf::from("/var/tmp")];
             let file = file.map_or_else(|| Scratch::create(&directories).map(Arc::new), Ok)?;
@@ -71,9 +73,10 @@ impl Spool {
                 line.truncate(end);
                 return Ok(Some(line));
             }
-            let (at, left) = (self.read_bytes, self.written_bytes - self.read_bytes);
-            match self.file.clone().filter(|_| left > 0) {
-                Some(scratch) => {
+            let at = self.read_bytes;
+            let left = self.written_bytes - self.read_bytes;
+            match self.file.clone() {
+                Some(scratch) if left > 0 => {
                     let mut block = vec![0; BLOCK_BYTES.min(usize::try_from(left).unwrap_or(BLOCK_BYTES))];
                     let block =
                         spawn_blocking(move || scratch.file.read_exact_at(&mut block, at).map(|()| block))
@@ -81,8 +84,8 @@ impl Spool {
                     self.read_bytes += block.len() as u64;
                     self.front.extend_from_slice(&block);
                 }
-                None if self.back.is_empty() => return Ok(None),
-                None => self.front = std::mem::take(&mut self.back),
+                _ if self.back.is_empty() => return Ok(None),
+                _ => self.front = std::mem::take(&mut self.back),
             }
         }
     }
@@ -97,7 +100,7 @@ struct Scratch {
 }
 
 impl Scratch {
-    /// Uses the first of `folders` that is on a disk with room, or else the first on a tmpfs.
+    /// Uses the first of `directories` that is on a disk with room, or else the first on a tmpfs.
     fn create(directories: &[PathBuf]) -> io::Result<Self> {
         let files = directories
             .iter()
@@ -161,7 +164,7 @@ mod tests {
             |directories: &[&str]| Scratch::create(&Vec::from_iter(directories.iter().map(Into::into)));
         assert!(create(&["/no/such/folder"]).is_err());
         let disk = env!("CARGO_MANIFEST_DIR");
-        if create(&[disk]).is_ok_and(|it| it.memory_bytes.is_none()) {
+        if create(&[disk]).is_ok_and(|spool| spool.memory_bytes.is_none()) {
             assert!(create(&["/dev/shm", disk]).unwrap().memory_bytes.is_none());
         }
         let in_memory = create(&["/no/such/folder", "/dev/shm"]).unwrap();
@@ -172,7 +175,8 @@ mod tests {
     #[tokio::test]
     async fn all_lines_return_in_their_order_from_any_directory() {
         for directory in [env!("CARGO_MANIFEST_DIR"), "/dev/shm", "/no/such/folder"] {
-            let (mut spool, mut pushed) = (Spool::default(), 0);
+            let mut spool = Spool::default();
+            let mut pushed = 0;
             let line = |number: usize| format!("key={number:0width$}", width = number % 90);
             for number in 0..60_000 {
                 pushed += 1;

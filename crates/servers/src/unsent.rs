@@ -32,7 +32,8 @@ pub async fn wait_for_read_items() {
 
 /// Like [`wait_for_read_items`], but certain. It returns when that thread has begun two rounds, and so has ended one.
 pub async fn wait_for_maintainer(connection: &mut Connection) -> io::Result<()> {
-    let (mut begun, mut last) = (0, None);
+    let mut begun = 0;
+    let mut last = None;
     for _ in 0..MAINTAINER_LOOKS_MAX {
         let stats = connection.stats().await?;
         // A memcached without the thread hides no item.
@@ -61,7 +62,8 @@ pub async fn wait_for_unsent_replies(connection: &mut Connection) -> io::Result<
     if host::simulation::is_running() {
         return Ok(());
     }
-    let (mut clients, mut pauses) = (receivers(connection).await?, PAUSES_MS.into_iter());
+    let mut clients = receivers(connection).await?;
+    let mut pauses = PAUSES_MS.into_iter();
     while let Some((_, client)) = clients.first() {
         let Some(pause) = pauses.next() else {
             warn!(
@@ -105,7 +107,8 @@ mod tests {
     async fn looks(counts: &'static [u64]) -> Option<usize> {
         let (near, far) = tokio::io::duplex(1024);
         let server = tokio::spawn(async move {
-            let (mut far, mut looks) = (BufReader::new(far), 0);
+            let mut far = BufReader::new(far);
+            let mut looks = 0;
             while far.read_line(&mut String::new()).await.unwrap() > 0 {
                 let count = counts.get(looks).or(counts.last());
                 let stat = count.map(|count| format!("STAT lru_maintainer_juggles {count}\r\n"));

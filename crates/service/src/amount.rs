@@ -108,7 +108,9 @@ impl Units {
         let digits = text.find(|c: char| !(c.is_ascii_digit() || "._".contains(c)));
         let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
         let unit = unit.trim_start();
-        let (kind, example, usual) = (self.kind, self.example, self.usual);
+        let kind = self.kind;
+        let example = self.example;
+        let usual = self.usual;
         if number.is_empty() {
             return Err(format!("expected a {kind} such as `{example}`, not `{text}`"));
         }

@@ -150,7 +150,8 @@ impl Reader<'_> {
     /// or a flag's value.
     fn several(&self, text: &str) -> Option<(Vec<String>, usize)> {
         let mut words = Vec::new();
-        let (mut flags, mut expected) = (0, 0);
+        let mut flags = 0;
+        let mut expected = 0;
         for word in text.split_whitespace() {
             if let Some((flag, name, value)) = self.split(word) {
                 flags += 1;

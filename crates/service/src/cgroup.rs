@@ -32,13 +32,15 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 /// The files with memory limits of this process below one mount. `mount` is a line of `/proc/self/mountinfo`.
 fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (place, kind) = mount.split_once(" - ")?;
-    let (mut place, mut kind) = (place.split(' ').skip(3), kind.split(' '));
+    let mut place = place.split(' ').skip(3);
+    let mut kind = kind.split(' ');
     let mut next_path = || {
         Some(PathBuf::from(
             place.next()?.replace("\\040", " ").replace("\\134", "\\"),
         ))
     };
-    let (root, mount_point) = (next_path()?, next_path()?);
+    let root = next_path()?;
+    let mount_point = next_path()?;
     let has = |list: &str, name: &str| list.split(',').any(|each| each == name);
     let controller = match (kind.next()?, kind.nth(1)?) {
         ("cgroup2", _options) => "",

@@ -96,7 +96,8 @@ impl Exposition {
                 head: format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"),
                 lines: String::new(),
             });
-            let (key, about) = (name.to_owned().into(), help.into());
+            let key = name.to_owned().into();
+            let about = help.into();
             match kind {
                 "counter" => self.recorder.describe_counter(key, None, about),
                 "gauge" => self.recorder.describe_gauge(key, None, about),

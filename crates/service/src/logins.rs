@@ -18,7 +18,11 @@ pub fn without_login(text: &str) -> String {
         return setting.map_or_else(|| text.to_owned(), |value| format!("{}***", &text[..value]));
     };
     let after_scheme = text.find(':').filter(|colon| text[*colon..].starts_with("://"));
-    let after_flag = text.find(['=', ' ']).filter(|_| text.starts_with("--"));
+    let after_flag = if text.starts_with("--") {
+        text.find(['=', ' '])
+    } else {
+        None
+    };
     let start = after_scheme
         .map(|colon| colon + 3)
         .or(after_flag.map(|sign| sign + 1));

@@ -73,7 +73,7 @@ fn ask_getent(name: &str) -> Option<Vec<SocketAddr>> {
     let output = getent.args(["ahosts", "--", name]).stdin(Stdio::null()).output();
     let output = output
         .ok()
-        .filter(|it| matches!(it.status.code(), Some(0 | NOT_FOUND)))?;
+        .filter(|output| matches!(output.status.code(), Some(0 | NOT_FOUND)))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let ips = text
         .lines()
@@ -104,6 +104,6 @@ mod tests {
     #[ignore = "needs getent"]
     fn getent_finds_what_the_library_finds() {
         let (of_getent, of_library) = (ask_getent("localhost").unwrap(), ask_system("localhost").unwrap());
-        assert!(!of_getent.is_empty() && of_getent.iter().all(|it| of_library.contains(it)));
+        assert!(!of_getent.is_empty() && of_getent.iter().all(|address| of_library.contains(address)));
     }
 }

@@ -137,10 +137,10 @@ pub(super) enum Held {
 
 /// MariaDB logs neither `BEGIN` nor `XA START`. Returns the event that the flags of its GTID stand for.
 pub(super) fn implied(header: &Header, event: &[u8]) -> Option<Event> {
-    match *event
-        .get(HEADER_BYTES + 12)
-        .filter(|_| header.kind == MARIADB_GTID)?
-    {
+    if header.kind != MARIADB_GTID {
+        return None;
+    }
+    match *event.get(HEADER_BYTES + 12)? {
         flags if flags & PREPARED_XA != 0 => Some(Event::Xa(Xa::Start)),
         flags if flags & STANDALONE == 0 => Some(Event::Begin),
         _ => None,
@@ -160,8 +160,10 @@ impl Parser {
     /// Returns `None` if the event is malformed, or has an unknown type that may change rows.
     pub(super) fn event(&mut self, event: &[u8], held: Held) -> Option<(Header, Event)> {
         let event = without_checksum(event);
-        let (header, body) = (Header::read(event)?, event.get(HEADER_BYTES..)?);
-        let (Header { kind, server, .. }, mut bytes) = (header, Bytes(body));
+        let header = Header::read(event)?;
+        let body = event.get(HEADER_BYTES..)?;
+        let Header { kind, server, .. } = header;
+        let mut bytes = Bytes(body);
         // No table map is in use between two transactions.
         if matches!(kind, 33 | 34 | 42 | MARIADB_GTID) && self.tables.len() >= TABLES_MAX / 2 {
             self.tables.clear();
@@ -192,7 +194,8 @@ impl Parser {
                     .take(17)
                     .and_then(|_| bytes.uint(7))
                     .map(|time| time & ((1 << 55) - 1));
-                let (tag, server) = (Tag::default().of_uuid(source), 0);
+                let tag = Tag::default().of_uuid(source);
+                let server = 0;
                 let gtid = Gtid {
                     source,
                     tag,
@@ -261,7 +264,8 @@ impl Parser {
             Held::Start => Vec::new(),
             Held::Whole if COMPRESSED_ROWS.contains(&event) => {
                 // The column count and the bitmaps of present columns come first and are not compressed.
-                let (all, bits) = (bytes.0, map.kinds.len().div_ceil(8));
+                let all = bytes.0;
+                let bits = map.kinds.len().div_ceil(8);
                 bytes.length()?;
                 bytes.take(if kind == RowsKind::Update { 2 * bits } else { bits })?;
                 let plain = &all[..all.len() - bytes.0.len()];
@@ -277,7 +281,10 @@ impl Parser {
 fn tagged_gtid(mut bytes: Bytes<'_>) -> Option<Event> {
     // The version of the format, the size, and the last field that a reader must know.
     (0..3).try_for_each(|_| bytes.varint().map(drop))?;
-    let (mut source, mut tag, mut number, mut committed_us) = (0, Tag::default(), 0, None);
+    let mut source = 0;
+    let mut tag = Tag::default();
+    let mut number = 0;
+    let mut committed_us = None;
     while committed_us.is_none() && !bytes.0.is_empty() {
         match bytes.varint()? {
             1 => source = (0..16).try_fold(0, |uuid, _| Some(uuid << 8 | u128::from(bytes.varint()?)))?,
@@ -291,7 +298,8 @@ fn tagged_gtid(mut bytes: Bytes<'_>) -> Option<Event> {
             _ => drop(bytes.varint()?),
         }
     }
-    let (tag, server) = (tag.of_uuid(source), 0);
+    let tag = tag.of_uuid(source);
+    let server = 0;
     let gtid = Gtid {
         source,
         tag,

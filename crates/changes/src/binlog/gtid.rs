@@ -87,7 +87,8 @@ fn ranges(text: &str) -> Option<Vec<(u64, Gtid)>> {
     let Some((uuid, parts)) = text.split_once(':') else {
         let mut parts = text.split('-');
         let source = u128::from(parts.next()?.parse::<u32>().ok()?);
-        let (server, number) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let server = parts.next()?.parse().ok()?;
+        let number = parts.next()?.parse().ok()?;
         return parts.next().is_none().then(|| {
             vec![(
                 1,
@@ -110,7 +111,8 @@ fn ranges(text: &str) -> Option<Vec<(u64, Gtid)>> {
             continue;
         }
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (server, number) = (0, last.parse().ok()?);
+        let server = 0;
+        let number = last.parse().ok()?;
         ranges.push((
             first.parse().ok().filter(|first| *first <= number)?,
             Gtid {

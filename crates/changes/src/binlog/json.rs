@@ -57,7 +57,8 @@ impl Printer {
 
     /// Prints an object (0, 1) or an array (2, 3). The odd kinds have offsets of four bytes, the others of two.
     fn members(&mut self, kind: u8, whole: Bytes<'_>, depth: usize) -> Option<()> {
-        let (is_object, width) = (kind < 2, if kind & 1 == 1 { 4 } else { 2 });
+        let is_object = kind < 2;
+        let width = if kind & 1 == 1 { 4 } else { 2 };
         let at = |offset: u64| Some(Bytes(whole.0.get(usize::try_from(offset).ok()?..)?));
         let mut entries = whole;
         let count = usize::try_from(entries.uint(width)?).ok()?;
@@ -77,7 +78,8 @@ impl Printer {
                 let key = at(keys.uint(width)?)?.take(usize::from(keys.u16()?))?;
                 self.out.push_str(&(string(key)? + ": "));
             }
-            let (kind, mut entry) = (entries.u8()?, Bytes(entries.take(width)?));
+            let kind = entries.u8()?;
+            let mut entry = Bytes(entries.take(width)?);
             let is_in_entry = matches!(kind, 4..=6) || width == 4 && matches!(kind, 7 | 8);
             let value = if is_in_entry {
                 entry

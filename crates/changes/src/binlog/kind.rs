@@ -96,7 +96,8 @@ impl Kind {
                 (code, u16::from_be_bytes([metadata.u8()?, metadata.u8()?]))
             }
             code::STRING => {
-                let (real, length) = (metadata.u8()?, u16::from(metadata.u8()?));
+                let real = metadata.u8()?;
+                let length = u16::from(metadata.u8()?);
                 match real {
                     code::ENUM | code::SET => (real, length),
                     // For long strings, MySQL stores the two high bits of the length in the type byte.

@@ -53,8 +53,9 @@ pub(super) fn tokens(mut text: &str, mode: Mode) -> impl Iterator<Item = Token<'
                 text = &code[if version >= 5 { version } else { 0 }..];
             } else if let Some(comment) = text.strip_prefix("/*") {
                 text = comment.split_once("*/").map_or("", |(_, rest)| rest);
-            } else if let Some(rest) = text.strip_prefix("*/").filter(|_| is_in_code_comment) {
-                (text, is_in_code_comment) = (rest, false);
+            } else if is_in_code_comment && let Some(rest) = text.strip_prefix("*/") {
+                text = rest;
+                is_in_code_comment = false;
             } else if first == '#' || is_dashes {
                 text = text.split_once('\n').map_or("", |(_, rest)| rest);
             } else if is_in_word(first) {
@@ -82,7 +83,8 @@ pub(super) fn tokens(mut text: &str, mode: Mode) -> impl Iterator<Item = Token<'
 
 /// Takes the text up to the quote `end`. A doubled quote stands for itself.
 pub(super) fn quoted(text: &mut &str, end: char, escape: Option<char>) -> String {
-    let (mut letters, mut content) = (text.chars(), String::new());
+    let mut letters = text.chars();
+    let mut content = String::new();
     while let Some(letter) = letters.next() {
         if Some(letter) == escape {
             content.extend(letters.next().map(|escaped| match escaped {

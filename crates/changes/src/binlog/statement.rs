@@ -193,7 +193,8 @@ fn alter(mut at: Cursor<'_>) -> Option<Option<Statement>> {
         at.name();
     }
     at.take("NOWAIT");
-    let (mut others, mut moves_columns) = (Vec::new(), false);
+    let mut others = Vec::new();
+    let mut moves_columns = false;
     for mut part in at.list() {
         if keeps_rows(part) {
             moves_columns |= part.take("ADD") && part.has("FIRST AFTER");

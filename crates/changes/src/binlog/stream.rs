@@ -177,7 +177,8 @@ impl Transaction {
             };
             if let Some(event) = rest.get(..needed) {
                 let (mut header, event) = parser.event(event, held)?;
-                (header.next_position, self.skipped_bytes) = (self.header.next_position, length);
+                header.next_position = self.header.next_position;
+                self.skipped_bytes = length;
                 return Some(Pulled::Next(Next::Event(header, event)));
             }
         }
@@ -245,7 +246,9 @@ mod tests {
 
     /// Pushes each event in pieces. Returns a letter for each result, and the most bytes of events that were held.
     fn read(events: &[Vec<u8>], piece_bytes: usize) -> (String, usize) {
-        let (mut decoder, mut letters, mut most) = (Decoder::default(), String::new(), 0);
+        let mut decoder = Decoder::default();
+        let mut letters = String::new();
+        let mut most = 0;
         for event in events {
             let mut pieces = event.chunks(piece_bytes).peekable();
             while let Some(bytes) = pieces.next() {

@@ -29,7 +29,8 @@ pub(super) fn printed(kind: Kind, raw: &[u8], column: &Column) -> Option<Printed
     let mut bytes = Bytes(raw);
     let text = match kind.code {
         code::TINY | code::SHORT | code::INT24 | code::LONG | code::LONGLONG => {
-            let (number, shift) = (bytes.uint(raw.len())?, 64 - 8 * raw.len());
+            let number = bytes.uint(raw.len())?;
+            let shift = 64 - 8 * raw.len();
             let is_unsigned = match column.column_type.as_str() {
                 "" => kind.is_unsigned,
                 known => known.contains("unsigned"),
@@ -72,13 +73,16 @@ pub(super) fn printed(kind: Kind, raw: &[u8], column: &Column) -> Option<Printed
         }
         code::DATETIME2 => {
             let time = bytes.big(5)?.checked_sub(0x80_0000_0000)?;
-            let (months, day) = (time >> 22, time >> 17 & 31);
-            let (clock, fraction) = (clock(time & 0x1_FFFF), fraction(bytes.big(raw.len() - 5)?, low)?);
+            let months = time >> 22;
+            let day = time >> 17 & 31;
+            let clock = clock(time & 0x1_FFFF);
+            let fraction = fraction(bytes.big(raw.len() - 5)?, low)?;
             format!("{:04}-{:02}-{day:02} {clock}{fraction}", months / 13, months % 13)
         }
         code::DATETIME => {
             let time = bytes.uint(8)?;
-            let (date, clock) = (time / 1_000_000, decimal_clock(time % 1_000_000));
+            let date = time / 1_000_000;
+            let clock = decimal_clock(time % 1_000_000);
             format!(
                 "{:04}-{:02}-{:02} {clock}",
                 date / 10_000,
@@ -88,8 +92,10 @@ pub(super) fn printed(kind: Kind, raw: &[u8], column: &Column) -> Option<Printed
         }
         // The clock and its fraction are one number, to which half of its range was added.
         code::TIME2 if low <= 6 => {
-            let (stored, zero) = (bytes.big(raw.len())?, 1 << (8 * raw.len() - 1));
-            let (time, shift) = (stored.abs_diff(zero), 8 * (raw.len() - 3));
+            let stored = bytes.big(raw.len())?;
+            let zero = 1 << (8 * raw.len() - 1);
+            let time = stored.abs_diff(zero);
+            let shift = 8 * (raw.len() - 3);
             let sign = if stored < zero { "-" } else { "" };
             format!(
                 "{sign}{}{}",

@@ -60,7 +60,7 @@ fn violation(what: &str) -> io::Error {
 }
 
 impl Connection {
-    /// Connects over TCP. The timeout `patience` applies to connecting and to later reads and writes.
+    /// Connects over TCP. `time_limit` applies to connecting and to later reads and writes.
     pub async fn open(address: impl ToSocketAddrs, time_limit: Duration) -> io::Result<Self> {
         let stream = timeout(time_limit, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
@@ -69,7 +69,7 @@ impl Connection {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Wraps an open `stream`. `patience` is the timeout for each read and write.
+    /// Wraps an open `stream`. `timeout` applies to each read and write.
     #[must_use]
     pub fn over(stream: S, timeout: Duration) -> Self {
         Self {

@@ -39,7 +39,8 @@ async fn queued_requests_are_sent_together_and_answered_in_order() {
     )]);
     assert!(connection.queue_delete(b"a") && connection.queue_delete(b"a b"));
     assert!(!connection.queue_delete(b"") && !connection.queue_delete(&[b'a'; 251]));
-    let (delay, noreply) = (None, false);
+    let delay = None;
+    let noreply = false;
     connection.queue(&Request::FlushAll(FlushAll { delay, noreply }));
     for kind in [ReplyKind::Deleted, ReplyKind::NotFound, ReplyKind::Ok] {
         assert_eq!(connection.reply().await.expect("a reply").kind, kind);

@@ -160,7 +160,8 @@ impl<T: Tag, At: Copy + Ord> Pipeline<T, At> {
         let Some(entry) = self.entries.front() else {
             return ParsedReply::Broken("bytes nobody asked for");
         };
-        let (expect, note_len) = (entry.tag.expect(), entry.note_len);
+        let expect = entry.tag.expect();
+        let note_len = entry.note_len;
         if self.scanned == 0 {
             self.has_placeholder = false;
         }

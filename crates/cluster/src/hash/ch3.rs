@@ -33,7 +33,8 @@ impl Bits {
     }
 
     fn bit(&mut self, index: u32) -> bool {
-        let (word, bit) = ((index / 64) as usize, index % 64);
+        let word = (index / 64) as usize;
+        let bit = index % 64;
         (self.word(word) >> bit) & 1 == 1
     }
 

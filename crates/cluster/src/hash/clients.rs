@@ -269,7 +269,10 @@ fn swift_position(key: &[u8]) -> u32 {
     let is_digest = key.len() == 32 && key.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     let start = str::from_utf8(&key[..key.len().min(8)]).ok();
     let position = start.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    position.filter(|_| is_digest).unwrap_or_else(|| md5_start(key))
+    match position {
+        Some(position) if is_digest => position,
+        _ => md5_start(key),
+    }
 }
 
 /// The first 32 bits of the MD5, in the order in which its hexadecimal digits sort.
@@ -280,7 +283,8 @@ fn md5_start(text: &[u8]) -> u32 {
 /// Builds a ring that wraps like Enyim's search: a key before the first point belongs to the last point, and
 /// a key after the last point belongs to the first.
 fn open_ring(mut points: Vec<(u32, u32)>) -> HashRing<u32> {
-    let (first, last) = (points.iter().min().copied(), points.iter().max().copied());
+    let first = points.iter().min().copied();
+    let last = points.iter().max().copied();
     if let (Some((first, first_owner)), Some((last, last_owner))) = (first, last) {
         points.extend(first.checked_sub(1).map(|before| (before, last_owner)));
         points.extend((last < u32::MAX).then_some((u32::MAX, first_owner)));

@@ -4,7 +4,9 @@
 /// number below `servers`.
 pub(super) fn named(key: &[u8], servers: u32) -> Option<u32> {
     let mut parts = key.splitn(3, |byte| *byte == b':');
-    let (_, shard, _) = (parts.next()?, parts.next()?, parts.next()?);
+    let _prefix = parts.next()?;
+    let shard = parts.next()?;
+    let _suffix = parts.next()?;
     if shard.is_empty() || !shard.iter().all(u8::is_ascii_digit) {
         return None;
     }

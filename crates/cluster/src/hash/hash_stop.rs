@@ -35,7 +35,8 @@ pub(crate) fn whole_key(key: &[u8]) -> &[u8] {
 #[inline(always)]
 fn has_bar(key: &[u8]) -> bool {
     const fn is_in<const N: usize>(step: &[u8; N]) -> bool {
-        let (mut found, mut at) = (false, 0);
+        let mut found = false;
+        let mut at = 0;
         while at < N {
             found |= step[at] == HASH_STOP[0];
             at += 1;

@@ -17,7 +17,8 @@
 pub(super) fn bucket(mut key: u64, buckets: u32) -> u32 {
     const LCG: u64 = 2_862_933_555_777_941_757;
     let buckets = f64::from(buckets);
-    let (mut owner, mut next) = (0.0, 0.0);
+    let mut owner = 0.0;
+    let mut next = 0.0;
     while next < buckets {
         owner = next;
         key = key.wrapping_mul(LCG).wrapping_add(1);

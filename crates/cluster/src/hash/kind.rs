@@ -24,7 +24,8 @@ pub struct UnknownHash {
 
 impl UnknownHash {
     fn hint(&self) -> String {
-        let (name, nearest) = (self.name.to_ascii_lowercase(), self.nearest.to_ascii_lowercase());
+        let name = self.name.to_ascii_lowercase();
+        let nearest = self.nearest.to_ascii_lowercase();
         if name.contains("consistent") {
             return "several hashes are consistent. Use \"rendezvous\" for a new pool, or the name of your client to \
                     find the keys that it has stored; "
@@ -128,7 +129,8 @@ impl HashKind {
         let mut names = [""; Self::FORMS.len()];
         let mut index = 0;
         while index < names.len() {
-            let (form, mut end) = (Self::FORMS[index], 0);
+            let form = Self::FORMS[index];
+            let mut end = 0;
             while end < form.len() && form.as_bytes()[end] != b'[' {
                 end += 1;
             }

@@ -18,7 +18,8 @@ fn compare(mut one: &str, mut other: &str) -> Ordering {
         (b, other) = next_part(other);
         let order = match is_number(a) && is_number(b) {
             true => {
-                let (a, b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
+                let a = a.trim_start_matches('0');
+                let b = b.trim_start_matches('0');
                 a.len().cmp(&b.len()).then_with(|| a.cmp(b))
             }
             false => a.cmp(b),

@@ -96,7 +96,8 @@ impl Owners {
     /// Returns how many replicas the worst-placed key has, counting only the servers whose list position
     /// `counts` accepts.
     pub fn copies_on(&self, counts: impl Fn(usize) -> bool) -> usize {
-        let (mut sizes, mut lacking) = (vec![0; self.zone_count], vec![0; self.zone_count]);
+        let mut sizes = vec![0; self.zone_count];
+        let mut lacking = vec![0; self.zone_count];
         for (place, zone) in self.zones.iter().enumerate() {
             if let Some(zone) = *zone {
                 sizes[zone] += 1;
@@ -105,7 +106,8 @@ impl Owners {
         }
         // Replicas are assigned in rounds, one per zone and round. In the worst case, a key's replicas land on
         // the uncounted servers of each zone, and the last, partial round picks zones with such servers.
-        let (mut left, mut lost) = (self.replicas, 0);
+        let mut left = self.replicas;
+        let mut lost = 0;
         for round in 0..self.replicas {
             let above = |counts: &[usize]| counts.iter().filter(|count| **count > round).count();
             let taken = above(&sizes).min(left);

@@ -73,7 +73,8 @@ impl PhpClient {
             (0..weight(server) * POINTS_PER_WEIGHT)
                 .map(move |point| (self.hash(format!("{}-{point}", server.name).as_bytes()), index))
         });
-        let (ring, step) = (HashRing::new(points.collect()), u32::MAX / CONSISTENT_SLOTS);
+        let ring = HashRing::new(points.collect());
+        let step = u32::MAX / CONSISTENT_SLOTS;
         let owner = |slot| u32::try_from(ring.owner(slot * step)).expect("a topology is bounded");
         (0..CONSISTENT_SLOTS).map(owner).collect()
     }

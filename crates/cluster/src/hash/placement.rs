@@ -155,7 +155,8 @@ impl Placement {
             Scheme::Ketama { ring, .. } => Some(ring.shares(self.names.len())),
             Scheme::Client(scheme) => scheme.ring_shares(self.names.len()),
             Scheme::Php(client, slots) => client.is_consistent().then(|| {
-                let (mut shares, each) = (vec![0.0; self.names.len()], 1.0 / slots.len() as f64);
+                let mut shares = vec![0.0; self.names.len()];
+                let each = 1.0 / slots.len() as f64;
                 slots.iter().for_each(|owner| shares[*owner as usize] += each);
                 shares
             }),
@@ -200,7 +201,8 @@ fn check_weights(topology: &Topology) -> Result<(), PlacementError> {
         return Ok(());
     }
     for server in &topology.servers {
-        let (name, weight) = (server.name.clone(), server.weight);
+        let name = server.name.clone();
+        let weight = server.weight;
         match hash {
             HashKind::WeightedCh3 if weight.get() > 1.0 => {
                 return Err(PlacementError::WeightAboveOne { hash, name, weight });

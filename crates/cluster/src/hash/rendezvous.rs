@@ -66,7 +66,9 @@ impl Rendezvous {
     #[inline(never)]
     fn owner_by_weight(&self, key: u64) -> usize {
         // Non-negative floats sort like their bit patterns, and comparing integers avoids NaN handling.
-        let (mut least, mut next, mut winner) = (u64::MAX, u64::MAX, 0);
+        let mut least = u64::MAX;
+        let mut next = u64::MAX;
+        let mut winner = 0;
         for (index, contender) in self.contenders.iter().enumerate() {
             let earliest = contender.earliest(key).to_bits();
             next = next.min(earliest.max(least));

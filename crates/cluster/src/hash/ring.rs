@@ -62,7 +62,8 @@ impl<P: Position> HashRing<P> {
 
     pub(super) fn owner(&self, hash: P) -> usize {
         let sector = hash.top(self.sector_bits);
-        let (begin, end) = (self.sectors[sector] as usize, self.sectors[sector + 1] as usize);
+        let begin = self.sectors[sector] as usize;
+        let end = self.sectors[sector + 1] as usize;
         let at = begin
             + self.points[begin..end]
                 .iter()

@@ -73,7 +73,8 @@ pub fn shares(topology: &Topology) -> Vec<f64> {
 /// The share is Beta(V, (n-1)V) distributed: a sum of V of the nV spacings of uniform points. It is also how far the
 /// share moved by adding or removing a server strays from its mean.
 pub fn ring_share_cv(servers: u32, points: u32) -> f64 {
-    let (servers, points) = (f64::from(servers), f64::from(points));
+    let servers = f64::from(servers);
+    let points = f64::from(points);
     ((servers - 1.0) / (servers * points + 1.0)).sqrt()
 }
 
@@ -112,7 +113,8 @@ fn by_name<'a>(old: &'a Topology, new: &'a Topology) -> Vec<(Option<usize>, Opti
 /// The share of keys that keep their server when the hash scheme changes. Unrelated schemes agree only by
 /// chance.
 fn kept_by_chance(old: &Topology, new: &Topology) -> f64 {
-    let (before, after) = (shares(old), shares(new));
+    let before = shares(old);
+    let after = shares(new);
     by_name(old, new)
         .into_iter()
         .map(|places| match places {
@@ -153,12 +155,16 @@ fn kept_by_rendezvous(old: &Topology, new: &Topology, weight: impl Fn(&Server) -
 /// at or after the key. If that point is on both rings, the key stays. Otherwise it stays only if the other
 /// ring's next point belongs to the same server.
 fn kept_by_ring(old: &Topology, new: &Topology) -> f64 {
-    let (before, after) = (point_counts(old), point_counts(new));
-    let (total_before, total_after): (f64, f64) = (before.iter().sum(), after.iter().sum());
+    let before = point_counts(old);
+    let after = point_counts(new);
+    let total_before: f64 = before.iter().sum();
+    let total_after: f64 = after.iter().sum();
     let of = |counts: &[f64], place: Option<usize>| place.map_or(0.0, |at| counts[at]);
-    let (mut all, mut kept) = (0.0, 0.0);
+    let mut all = 0.0;
+    let mut kept = 0.0;
     for (place_before, place_after) in by_name(old, new) {
-        let (b, a) = (of(&before, place_before), of(&after, place_after));
+        let b = of(&before, place_before);
+        let a = of(&after, place_after);
         all += b.max(a);
         kept += b.min(a) + (b - a).max(0.0) * a / total_after + (a - b).max(0.0) * b / total_before;
     }
@@ -169,7 +175,9 @@ fn kept_by_ring(old: &Topology, new: &Topology) -> f64 {
 /// many points. Each point belongs to a server that stayed, left or joined, and exists only on the rings that
 /// have this server.
 fn kept_by_second_point(old: &Topology, new: &Topology) -> f64 {
-    let (mut stayed, mut left, mut came) = (0.0, 0.0, 0.0);
+    let mut stayed = 0.0;
+    let mut left = 0.0;
+    let mut came = 0.0;
     for place in by_name(old, new) {
         match place {
             (Some(_), Some(_)) => stayed += 1.0,
@@ -189,7 +197,8 @@ fn kept_by_second_point(old: &Topology, new: &Topology) -> f64 {
 /// The share of keys that keep their server under modulo hashing. If `i` and `j` are congruent modulo
 /// `gcd(n, m)`, then `h mod n = i` and `h mod m = j` both hold for one in `lcm(n, m)` hashes.
 fn kept_by_modulo(old: &Topology, new: &Topology) -> f64 {
-    let (before, after) = (slots(old), slots(new));
+    let before = slots(old);
+    let after = slots(new);
     let divisor = gcd(before.len(), after.len());
     let mut by_residue: HashMap<(&str, usize), u32> = HashMap::new();
     for (slot, name) in before.iter().enumerate() {
@@ -225,8 +234,10 @@ fn kept_by_jump(old: &Topology, new: &Topology, weight: impl Fn(&Server) -> f64)
     } else {
         (new, old)
     };
-    let (n, m) = (short.servers.len(), long.servers.len());
-    let (share_short, share_long) = (shares_by(short, &weight), shares_by(long, &weight));
+    let n = short.servers.len();
+    let m = long.servers.len();
+    let share_short = shares_by(short, &weight);
+    let share_long = shares_by(long, &weight);
     let place_in_long: HashMap<&str, usize> = long
         .servers
         .iter()
@@ -242,9 +253,11 @@ fn kept_by_jump(old: &Topology, new: &Topology, weight: impl Fn(&Server) -> f64)
 
     // Each attempt has three outcomes: both topologies accept the same server; one accepts and the other
     // reaches that server in a later attempt; or both reject.
-    let (mut kept, mut refused) = (0.0, 0.0);
+    let mut kept = 0.0;
+    let mut refused = 0.0;
     let mut pair = |a: &Server, b: &Server, probability: f64| {
-        let (x, y) = (weight(a), weight(b));
+        let x = weight(a);
+        let y = weight(b);
         if a.name == b.name {
             kept += probability * x.min(y);
         }
@@ -291,7 +304,8 @@ mod tests {
     /// the mean of the largest share, and the sorted largest shares. Shares are relative to an even share.
     fn imbalance(hash: &str, servers: u32, rings: u32) -> (f64, f64, Vec<f64>) {
         let (n, rings_f) = (f64::from(servers), f64::from(rings));
-        let (mut squares, mut largest) = (0.0, Vec::new());
+        let mut squares = 0.0;
+        let mut largest = Vec::new();
         for ring in 0..rings {
             let names = (0..servers).map(|server| Server::new(format!("10.{ring}.0.{server}:11211")));
             let placement = Placement::new(&Topology::new(hash.parse().unwrap(), names)).unwrap();

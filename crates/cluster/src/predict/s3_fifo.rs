@@ -58,7 +58,9 @@ impl Popularity {
             ghost: items,
         };
         for _ in 0..STEPS_MAX {
-            let (mut small, mut main, mut new_ghosts) = (0.0, 0.0, 0.0);
+            let mut small = 0.0;
+            let mut main = 0.0;
+            let mut new_ghosts = 0.0;
             for class in &self.classes {
                 let cycle = cycle(class.probability, times);
                 small += class.keys * times.small / cycle.requests;

@@ -95,7 +95,8 @@ impl Cost {
             .map(|(name, _bits)| name.len())
             .max()
             .unwrap_or(0) as f64;
-        let (places, points) = (servers * slots, placement::size(&topology).0 as f64 * slots);
+        let places = servers * slots;
+        let points = placement::size(&topology).0 as f64 * slots;
         let hashed = |bytes: f64| HASH_STEPS as f64 * (1.0 + bytes / 64.0);
         let (owner_steps, pairs) = match hash {
             HashKind::Rendezvous | HashKind::McrouterRendezvous | HashKind::McrouterWeightedRendezvous => {

@@ -155,7 +155,8 @@ impl Selection {
                 after,
                 mut by,
             } => {
-                let (before, after) = (Holders::of(*before)?, Holders::of(*after)?);
+                let before = Holders::of(*before)?;
+                let after = Holders::of(*after)?;
                 by.sort_unstable();
                 Box::new(move |key| {
                     let had =

@@ -23,7 +23,8 @@ impl Expander<'_, '_> {
     ) -> Option<Expanded> {
         let params = names(name)?;
         if arguments.len() > params.len() {
-            let (given, known) = (arguments.len(), params.len());
+            let given = arguments.len();
+            let known = params.len();
             return Some(Err(Failed::new(format!("takes {known} arguments, not {given}"))));
         }
         let mut given: Vec<Option<Value>> = arguments.iter().cloned().map(Some).collect();

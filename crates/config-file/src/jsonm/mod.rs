@@ -305,7 +305,9 @@ impl Expander<'_, '_> {
                 }
             }
             open = still;
-            if let Some(error) = failed.filter(|_| open.len() == before) {
+            if let Some(error) = failed
+                && open.len() == before
+            {
                 return Err(error);
             }
         }
@@ -380,7 +382,8 @@ fn read_param(param: &Value) -> Result<Param, Failed> {
     }
     let name = param.get("name").and_then(Value::as_str);
     let name = name.ok_or_else(|| Failed::new("a parameter is a name, or an object with a name"))?;
-    let (default, optional) = (param.get("default").cloned(), param.get("optional"));
+    let default = param.get("default").cloned();
+    let optional = param.get("optional");
     let optional = optional.and_then(Value::as_bool);
     if default.is_some() && optional == Some(false) {
         return Err(Failed::new(format!(

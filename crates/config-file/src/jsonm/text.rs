@@ -32,7 +32,8 @@ impl Expander<'_, '_> {
             return Err(Failed::new(format!("unknown macro @{name}")));
         };
         if arguments.len() > called.params.len() {
-            let (given, known) = (arguments.len(), called.params.len());
+            let given = arguments.len();
+            let known = called.params.len();
             return Err(Failed::new(format!(
                 "@{name} takes {known} arguments, not {given}"
             )));
@@ -109,7 +110,9 @@ fn unescape(text: &str, out: &mut String) {
 /// Splits a call's arguments at commas outside nested brackets.
 fn arguments(text: &str) -> Result<Vec<&str>, Failed> {
     let mut found = Vec::new();
-    let (mut start, mut depth, mut escaped) = (0, 0_usize, false);
+    let mut start = 0;
+    let mut depth = 0_usize;
+    let mut escaped = false;
     for (at, byte) in text.bytes().enumerate() {
         match byte {
             _ if escaped => {

@@ -235,7 +235,8 @@ impl Pool<'_> {
 /// Parses a twemproxy server: `HOST:PORT:WEIGHT` or `/PATH:WEIGHT`, optionally followed by a name.
 fn server(written: &str) -> Option<(String, u32)> {
     let mut words = written.split_whitespace();
-    let (place, name) = (words.next()?, words.next());
+    let place = words.next()?;
+    let name = words.next();
     let (place, weight) = place.rsplit_once(':')?;
     let weight = weight.parse().ok()?;
     let address = if place.starts_with('/') {

@@ -42,11 +42,23 @@ pub fn choose(join: &[Entry], former: Option<IpAddr>, interfaces: &dyn Interface
     let named = remote().filter(|ip| interfaces.is_own(*ip));
     let is_all_loopback = remote().next().is_none() && join.iter().all(|entry| !entry.addresses.is_empty());
     let source = |ip| interfaces.source(ip);
-    (named.min_by_key(|ip| Some(*ip) != former).map(Choice::Named))
-        .or_else(|| former.filter(|ip| interfaces.is_own(*ip)).map(Choice::Former))
-        // The former network is the best guess for a member whose first machines are all retired.
-        .or_else(|| remote().chain(former).find_map(source).map(Choice::Guessed))
-        .or_else(|| all().filter(|_| is_all_loopback).find_map(source).map(Choice::Named))
+    if let Some(ip) = named.min_by_key(|ip| Some(*ip) != former) {
+        return Some(Choice::Named(ip));
+    }
+    if let Some(ip) = former
+        && interfaces.is_own(ip)
+    {
+        return Some(Choice::Former(ip));
+    }
+    // The former network is the best guess for a member whose first machines are all retired.
+    if let Some(ip) = remote().chain(former).find_map(source) {
+        return Some(Choice::Guessed(ip));
+    }
+    if is_all_loopback {
+        all().find_map(source).map(Choice::Named)
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -91,7 +103,7 @@ mod tests {
                 addresses: Vec::from_iter(format!("{word}:9311").parse().ok()),
             }));
             let found = choose(&entries, former.parse().ok(), &Own(own.to_vec()));
-            let found = found.map(|it| format!("{it:?}")).unwrap_or_default();
+            let found = found.map(|choice| format!("{choice:?}")).unwrap_or_default();
             assert_eq!(found, chosen, "{join} after {former}");
         }
     }

@@ -92,7 +92,8 @@ fn member_at<'f>(facts: Facts<'f>, listed: &Listed) -> Option<(&'f Member, &'f S
 
 /// The pool has the name of the member's `place` at another address than the member has.
 fn elsewhere(facts: Facts<'_>, place: &Place, named: &Listed, here: Option<&Listed>) -> Step {
-    let (own, has_moved) = (facts.own, named.address == place.address);
+    let own = facts.own;
+    let has_moved = named.address == place.address;
     let there = member_at(facts, named);
     let may_move = match there.filter(|(_, server)| server.name == named.name) {
         // A copy of this machine has booted first under another host name, and took itself for this one.
@@ -127,11 +128,14 @@ fn moves(facts: Facts<'_>) -> BTreeMap<String, String> {
             .iter()
             .filter_map(|peer| Some((peer, peer.member.server.as_ref()?)));
         let mut claims = servers.filter(|(_, server)| server.name == listed.name);
-        let (peer, server) = claims.next().filter(|_| claims.next().is_none())?;
+        let (peer, server) = claims.next()?;
+        if claims.next().is_some() {
+            return None;
+        }
         let had_place = match peer.report.as_ref().and_then(|report| report.presence.as_ref()) {
             Some(presence) => presence.placed_at.as_ref() == Some(&listed.address),
             // A member of 0.4.0 does not say, and only takes part in an exchange of addresses.
-            None => facts.pool.iter().any(|it| it.address == server.address),
+            None => facts.pool.iter().any(|listed| listed.address == server.address),
         };
         let is_vacant =
             listed.is_down || facts.server.address == listed.address || member_at(facts, listed).is_some();
@@ -145,7 +149,7 @@ fn moves(facts: Facts<'_>) -> BTreeMap<String, String> {
         let is_at = |listed: &&Listed, address| moves.get(&listed.name).unwrap_or(&listed.address) == address;
         let blocked = moves
             .iter()
-            .find(|(_, address)| facts.pool.iter().filter(|it| is_at(it, *address)).count() > 1);
+            .find(|(_, address)| facts.pool.iter().filter(|listed| is_at(listed, *address)).count() > 1);
         let Some(name) = blocked.map(|(name, _)| name.clone()) else {
             return moves;
         };
@@ -154,7 +158,9 @@ fn moves(facts: Facts<'_>) -> BTreeMap<String, String> {
 }
 
 fn name_taken(facts: Facts<'_>, named: &Listed) -> Problem {
-    let (name, theirs, own) = (&named.name, &named.address, &facts.server.address);
+    let name = &named.name;
+    let theirs = &named.address;
+    let own = &facts.server.address;
     match member_at(facts, named).filter(|(_, server)| server.name == *name) {
         Some(_) => Problem::new(
             Code::NameTaken,
@@ -172,7 +178,9 @@ fn name_taken(facts: Facts<'_>, named: &Listed) -> Problem {
 }
 
 fn address_taken(own: &Member, here: &Listed) -> Problem {
-    let (name, other, address) = (&own.name, &here.name, &here.address);
+    let name = &own.name;
+    let other = &here.name;
+    let address = &here.address;
     Problem::new(
         Code::AddressTaken,
         format!("the machine {name} has the address of the server {other}, {address}"),

@@ -23,9 +23,13 @@ pub enum Reach {
 
 /// Whether at least half of the servers have `answered`. During a resize, that must hold for both lists.
 pub fn has_half(ring: &ResizeRecord, answered: &BTreeSet<String>) -> bool {
-    [&ring.old, &ring.new]
-        .into_iter()
-        .all(|list| 2 * list.iter().filter(|it| answered.contains(&it.address)).count() >= list.len())
+    [&ring.old, &ring.new].into_iter().all(|list| {
+        2 * list
+            .iter()
+            .filter(|server| answered.contains(&server.address))
+            .count()
+            >= list.len()
+    })
 }
 
 #[derive(Debug)]
@@ -51,7 +55,8 @@ impl Quorum {
 
     /// Enough servers answer. A member in a minority must first have learned what it has missed.
     pub const fn on_enough(&mut self) {
-        (self.reach, self.lacking_since) = (Reach::Enough, None);
+        self.reach = Reach::Enough;
+        self.lacking_since = None;
     }
 
     /// Too few servers have answered a probe that `began` then. The member has run without a pause since `awake_since`.
@@ -73,9 +78,9 @@ mod tests {
     #[test]
     fn half_of_each_list_suffices() {
         let list = |names: &str| {
-            Vec::from_iter(names.chars().map(|it| Server {
-                name: it.into(),
-                address: it.into(),
+            Vec::from_iter(names.chars().map(|letter| Server {
+                name: letter.into(),
+                address: letter.into(),
                 weight: Weight::ONE,
             }))
         };

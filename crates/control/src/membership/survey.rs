@@ -41,7 +41,7 @@ pub struct Asked {
 impl Asked {
     /// Whether the address leads to the machine of `own`, although that may not listen there.
     fn is(&self, own: &Member) -> bool {
-        let [asked, admin] = [&self.address, &own.admin].map(|it| it.parse::<SocketAddr>().ok());
+        let [asked, admin] = [&self.address, &own.admin].map(|address| address.parse::<SocketAddr>().ok());
         match &self.answer {
             Answer::Member(peer) => {
                 (&peer.member.id, &peer.member.name, &peer.member.admin) == (&own.id, &own.name, &own.admin)
@@ -78,17 +78,20 @@ pub enum Refusal {
 impl Survey {
     /// Leaves out the machine of `own`. A member listens on one address, so one address family of each name suffices.
     pub fn of(own: &Member, all: &[Asked]) -> Self {
-        let is_member = |it: &Asked| matches!(it.answer, Answer::Member(_));
-        let has_complete_twin = |it: &Asked| {
-            let is_twin = |other: &&Asked| other.written == it.written && other.is_ipv6() != it.is_ipv6();
+        let is_member = |asked: &Asked| matches!(asked.answer, Answer::Member(_));
+        let has_complete_twin = |asked: &Asked| {
+            let is_twin =
+                |other: &&Asked| other.written == asked.written && other.is_ipv6() != asked.is_ipv6();
             let twins = Vec::from_iter(all.iter().filter(is_twin));
             // An own address proves nothing about a family in which this member does not listen.
-            twins.iter().any(|it| is_member(it) || it.address == own.admin)
-                && twins.iter().all(|it| is_member(it) || it.is(own))
+            twins
+                .iter()
+                .any(|twin| is_member(twin) || twin.address == own.admin)
+                && twins.iter().all(|twin| is_member(twin) || twin.is(own))
         };
         let others = all
             .iter()
-            .filter(|it| !it.is(own) && (is_member(it) || !has_complete_twin(it)));
+            .filter(|asked| !asked.is(own) && (is_member(asked) || !has_complete_twin(asked)));
         Self(others.cloned().collect())
     }
 
@@ -129,7 +132,11 @@ impl Survey {
         let (name, theirs) = kin.find_map(|(_, peer, report)| {
             Some((
                 &peer.member.name,
-                report.presence.as_ref()?.security.filter(|it| *it != security)?,
+                report
+                    .presence
+                    .as_ref()?
+                    .security
+                    .filter(|theirs| *theirs != security)?,
             ))
         })?;
         let what = if theirs.tls == security.tls {
@@ -177,7 +184,8 @@ impl Survey {
         let unproven =
             (self.answered()).filter(|(_, peer)| peer.report.is_none() && peer.member.stage != Stage::Alone);
         unproven.map(|(address, peer)| {
-            let (name, other) = (&own.name, &peer.member.name);
+            let name = &own.name;
+let other = &peer.member.name;
             Problem::new(
                 Code::TokenDiffers,
                 format!("the machine {other} at {address} has another admin token than {name}"),
@@ -194,7 +202,9 @@ impl Survey {
         let namesakes = all.iter().enumerate().filter_map(|(place, one)| {
             let is_namesake = |other: &&&Member| other.name == one.name && other.admin != one.admin;
             let other = all[place + 1..].iter().find(is_namesake)?;
-            let (name, one, other) = (&one.name, &one.admin, &other.admin);
+            let name = &one.name;
+            let one = &one.admin;
+            let other = &other.admin;
             Some(Problem::new(
                 Code::NameTaken,
                 format!("two machines have the name {name}, at {one} and at {other}"),
@@ -262,7 +272,7 @@ impl Survey {
         obstacles.extend(
             own.problems
                 .iter()
-                .filter(|it| it.code == Code::AddressUnproven)
+                .filter(|problem| problem.code == Code::AddressUnproven)
                 .cloned(),
         );
         obstacles
@@ -274,7 +284,9 @@ impl Survey {
 
 /// Whether the member keeps its server closed, so that not even `--force` founds a cluster there.
 pub fn is_unproven(own: &Member) -> bool {
-    own.problems.iter().any(|it| it.code == Code::AddressUnproven)
+    own.problems
+        .iter()
+        .any(|problem| problem.code == Code::AddressUnproven)
 }
 
 /// `own` is the name of the machine that has asked.
@@ -307,7 +319,8 @@ fn of_answer(own: &str, address: &str, answer: &Answer) -> Option<Problem> {
             "Restart it with the same --join.",
         ),
         Answer::Member(peer) => {
-            let (member, why) = (&peer.member, peer.server_error.as_ref()?);
+            let member = &peer.member;
+            let why = peer.server_error.as_ref()?;
             let mut problem = port_closed(own, &member.name, &member.server.as_ref()?.address, why);
             if member.admin != address {
                 problem.what += &format!(". That machine answers at {address}");
@@ -347,8 +360,8 @@ mod tests {
 
     /// A member that waits, changed by the `words`.
     fn member(number: usize, words: &str) -> Member {
-        let has = |word: &str| words.split('+').any(|it| it == word);
-        let cluster = ["one", "two"].into_iter().find(|it| has(it));
+        let has = |word: &str| words.split('+').any(|given| given == word);
+        let cluster = ["one", "two"].into_iter().find(|name| has(name));
         build!(Member {
             name: format!("web{}", if has("namesake") { 0 } else { number }),
             admin: format!(
@@ -471,7 +484,8 @@ mod tests {
             ("one", "ready", "refused", ""),
             ("alone", "", "refused", ""),
         ] {
-            let (own, survey) = (member(0, own), survey(others));
+            let own = member(0, own);
+            let survey = survey(others);
             let found = match survey.check_founding(&own) {
                 Ok(()) => "founds",
                 Err(Refusal::Problems(_)) => "needs force",

@@ -26,32 +26,38 @@ pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook 
         return Outlook::default();
     };
     let kin = || {
-        (others.iter().copied()).filter(|it| {
-            it.claim
+        (others.iter().copied()).filter(|other| {
+            other
+                .claim
                 .as_ref()
                 .is_some_and(|theirs| theirs.is_of_cluster(claim))
         })
     };
-    let presences = || kin().filter_map(|it| it.presence.as_ref());
+    let presences = || kin().filter_map(|report| report.presence.as_ref());
     let are_most = |counts: &dyn Fn(&Presence) -> bool| {
         let runs = |address: &String| {
-            presences()
-                .chain([own])
-                .any(|it| counts(it) && it.member.server.iter().any(|it| it.address == *address))
+            presences().chain([own]).any(|presence| {
+                counts(presence)
+                    && presence
+                        .member
+                        .server
+                        .iter()
+                        .any(|server| server.address == *address)
+            })
         };
         let lists = [&ring.old, &ring.new].into_iter().filter(|list| !list.is_empty());
         lists
             .into_iter()
-            .all(|list| 2 * list.iter().filter(|it| runs(&it.address)).count() > list.len())
+            .all(|list| 2 * list.iter().filter(|server| runs(&server.address)).count() > list.len())
     };
     // A member of 0.4.0 would go on serving in a minority.
     let all_lack_it = kin()
         .chain([me])
-        .all(|it| it.claim == me.claim && !it.is_in_touch() && it.presence.is_some());
-    let rank = |it: &Presence| (it.member.name.clone(), it.member.admin.clone());
-    let is_first =
-        own.may_lead && presences().all(|it| !(it.may_lead && it.has_majority) || rank(own) <= rank(it));
-    let has_waited = |it: &Presence| Duration::from_millis(it.unheard_ms) >= TAKEOVER_AFTER;
+        .all(|report| report.claim == me.claim && !report.is_in_touch() && report.presence.is_some());
+    let rank = |presence: &Presence| (presence.member.name.clone(), presence.member.admin.clone());
+    let is_first = own.may_lead
+        && presences().all(|other| !(other.may_lead && other.has_majority) || rank(own) <= rank(other));
+    let has_waited = |presence: &Presence| Duration::from_millis(presence.unheard_ms) >= TAKEOVER_AFTER;
     Outlook {
         has_majority: are_most(&|_| true),
         takes_over: all_lack_it && is_first && has_waited(own) && are_most(&has_waited) && me.has_records,
@@ -72,12 +78,17 @@ mod tests {
 
     /// The report of the member `NAME`, with modifiers after `+`. By default, the coordinator `a` has long been silent.
     fn member(text: &str) -> Report {
-        let (name, has) = (&text[..1], |word| text.contains(word));
+        let name = &text[..1];
+        let has = |word| text.contains(word);
         let origin = Origin {
             unix_ms: 1,
             id: "1".to_owned(),
         };
-        let claim = Some(founding(&report("a", None, Standing::Stranded), origin)).filter(|_| !has("+new"));
+        let claim = if has("+new") {
+            None
+        } else {
+            Some(founding(&report("a", None, Standing::Stranded), origin))
+        };
         let presence = Presence {
             member: build!(Member {
                 name: name.to_owned(),
@@ -96,7 +107,7 @@ mod tests {
             Standing::Stranded
         };
         Report {
-            presence: Some(presence).filter(|_| !has("+0.4.0")),
+            presence: if has("+0.4.0") { None } else { Some(presence) },
             ..report(name, claim, standing)
         }
     }
@@ -120,9 +131,9 @@ mod tests {
             ("abcde", "b+paused", "c d e", false),
             ("abcde", "c", "b+lonely d e", true),
         ] {
-            let servers = pool.chars().map(|it| Server {
-                name: it.into(),
-                address: it.into(),
+            let servers = pool.chars().map(|letter| Server {
+                name: letter.into(),
+                address: letter.into(),
                 weight: Weight::ONE,
             });
             let ring = ResizeRecord::first(1, String::new(), servers.collect(), String::new());

@@ -249,12 +249,15 @@ impl Heard {
     /// The answers of the routers that follow `claim`, and reach its coordinator or are it.
     pub fn in_touch_with<'h>(&'h self, claim: &'h Claim) -> impl Iterator<Item = &'h Answer> {
         let answers = self.answers.iter();
-        answers.filter(move |it| it.report.claim.as_ref() == Some(claim) && it.report.is_in_touch())
+        answers
+            .filter(move |answer| answer.report.claim.as_ref() == Some(claim) && answer.report.is_in_touch())
     }
 
     /// The answer of the coordinator of `claim`. An address that the operator has named may be the only one that works.
     pub(super) fn of_coordinator<'h>(&'h self, claim: &'h Claim) -> Option<&'h Answer> {
-        let answers = self.in_touch_with(claim).filter(|it| it.report.is_coordinator());
-        answers.max_by_key(|it| it.is_named)
+        let answers = self
+            .in_touch_with(claim)
+            .filter(|answer| answer.report.is_coordinator());
+        answers.max_by_key(|answer| answer.is_named)
     }
 }

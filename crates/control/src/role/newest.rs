@@ -48,13 +48,15 @@ impl Newest {
             })
             .cloned()
             .unwrap_or_default();
-        let (line, best_rank) = (line_of(prefix, &best.snapshot), rank(best.read_in.as_ref()));
+        let line = line_of(prefix, &best.snapshot);
+        let best_rank = rank(best.read_in.as_ref());
         let stored = best.snapshot.records.iter().filter_map(|record| {
             let pool = record.key.strip_prefix(prefix)?.strip_prefix("ring/")?;
             let ring: PoolRecord = serde_json::from_str(&record.value).ok()?;
             Some((pool.to_owned(), (best_rank.clone(), ring)))
         });
-        let (mut rings, mut is_whole) = (BTreeMap::from_iter(stored), true);
+        let mut rings = BTreeMap::from_iter(stored);
+        let mut is_whole = true;
         for held in all {
             let rank = match held.line == line {
                 true => best_rank.clone(),
@@ -71,9 +73,9 @@ impl Newest {
                 }
             }
         }
-        match best.table.filter(|_| is_whole) {
-            Some(table) => Self::Whole(table),
-            None => Self::Pieces {
+        match best.table {
+            Some(table) if is_whole => Self::Whole(table),
+            _ => Self::Pieces {
                 snapshot: best.snapshot,
                 rings: rings.into_iter().map(|(pool, (_, ring))| (pool, ring)).collect(),
             },

@@ -41,7 +41,8 @@ pub fn promotion(me: &Report, heard: &Heard) -> (Promotion, Option<Obstacle>) {
     let obstacle = members
         .next()
         .map(|(via, _)| Obstacle::EarlierRelease(via.clone()));
-    let has_records = || me.has_records || witnesses(me, claim, heard).any(|it| it.report.has_records);
+    let has_records =
+        || me.has_records || witnesses(me, claim, heard).any(|witness| witness.report.has_records);
     match claim.and_then(|claim| heard.of_coordinator(claim)) {
         // The coordinator knows exactly which routers run.
         Some(coordinator) => (Promotion::HandOver(coordinator.via.clone()), None),
@@ -55,7 +56,8 @@ pub fn hand_over_obstacle(all: &Snapshot, prefix: &str) -> Option<Obstacle> {
     let name_of = |key: &str| Some(key.split('/').nth(2)?.to_owned());
     let clusters = BTreeSet::from_iter(all.records.iter().filter_map(|record| name_of(&record.key)));
     clusters.into_iter().find_map(|cluster| {
-        let (of_cluster, mut found) = (format!("/hearth/{cluster}/"), all.clone());
+        let of_cluster = format!("/hearth/{cluster}/");
+        let mut found = all.clone();
         found.records.retain(|record| record.key.starts_with(&of_cluster));
         let view = View::read(&of_cluster, &found).ok()?;
         let mut running = view.routers().filter(|router| view.is_alive(router));

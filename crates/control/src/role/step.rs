@@ -84,7 +84,7 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
         Some(answer) if answer.is_named => Some(answer.via.clone()),
         _ if is_known && own.via.is_some() => own.via.clone(),
         _ => answered
-            .map(|it| it.via.clone())
+            .map(|answer| answer.via.clone())
             .or_else(|| claim.address.clone()),
     };
     if !is_known || via != own.via {
@@ -120,12 +120,12 @@ fn highest_claim(own: &Own, heard: &Heard) -> Option<Claim> {
 /// An address may belong to another cluster by now, so an answer alone never suffices. Of two clusters on the same
 /// servers, at most one finds a reason to give way.
 fn joins(own: &Own, answer: &Answer) -> bool {
-    let (me, other) = (&own.report, &answer.report);
-    let Some(theirs) = other
-        .claim
-        .as_ref()
-        .filter(|_| !host::without("TermsAreFollowed"))
-    else {
+    let me = &own.report;
+    let other = &answer.report;
+    if host::without("TermsAreFollowed") {
+        return false;
+    }
+    let Some(theirs) = &other.claim else {
         return false;
     };
     let is_related = me.shares_servers(other) || me.is_at_address_of(theirs);
@@ -179,7 +179,9 @@ pub fn post(me: &Report, found: Option<&Post>) -> Option<Post> {
     let mut routers = BTreeSet::from_iter(me.address.clone());
     if let Some(found) = found.filter(|found| found.claim.is_of_cluster(&claim) && found.claim >= claim) {
         // A follower adds only itself, so that routers with new addresses find each other.
-        routers.extend(me.routers.iter().filter(|_| me.is_coordinator()).cloned());
+        if me.is_coordinator() {
+            routers.extend(me.routers.iter().cloned());
+        }
         if found.claim > claim || routers.is_subset(&found.routers) || found.routers.len() >= ADDRESSES_MAX {
             return None;
         }

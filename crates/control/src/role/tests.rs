@@ -46,11 +46,10 @@ pub(crate) fn report(router: &str, claim: Option<Claim>, standing: Standing) -> 
 fn own(report: Report) -> Own {
     let held = report.claim.clone().filter(|claim| claim.router == report.router);
     Own {
-        via: report
-            .claim
-            .clone()
-            .filter(|_| held.is_none())
-            .and_then(|claim| claim.address),
+        via: match &report.claim {
+            Some(claim) if held.is_none() => claim.address.clone(),
+            _ => None,
+        },
         held,
         may_found: true,
         order: None,
@@ -89,30 +88,38 @@ fn each_event_of_a_machine_leads_to_its_step() {
     };
     let resume = |claim: &Claim| Some(Step::Resume(claim.clone()));
     let empty = |address: &str| {
-        own(with(report("new", None, Stranded), |it| {
-            it.address = Some(address.to_owned())
+        own(with(report("new", None, Stranded), |report| {
+            report.address = Some(address.to_owned())
         }))
     };
     let copy = || {
-        with(own(at("copy", &a1, Stranded)), |it| {
-            (it.held, it.via) = (Some(a1.clone()), None)
+        with(own(at("copy", &a1, Stranded)), |own| {
+            own.held = Some(a1.clone());
+            own.via = None;
         })
     };
-    let posted = |claim: &Claim| with(heard([]), |it| it.posted.push(claim.clone()));
-    let elsewhere = |report| with(report, |it: &mut Report| it.servers = ["other".to_owned()].into());
-    let ordered = |own, order| with(own, |it: &mut Own| it.order = Some(order));
-    let named = |report| with(heard([report]), |it| it.answers[0].is_named = true);
-    let unfinished = |heard| with(heard, |it: &mut Heard| it.is_complete = false);
+    let posted = |claim: &Claim| with(heard([]), |heard| heard.posted.push(claim.clone()));
+    let elsewhere = |report| {
+        with(report, |report: &mut Report| {
+            report.servers = ["other".to_owned()].into()
+        })
+    };
+    let ordered = |own, order| with(own, |own: &mut Own| own.order = Some(order));
+    let named = |report| with(heard([report]), |heard| heard.answers[0].is_named = true);
+    let unfinished = |heard| with(heard, |heard: &mut Heard| heard.is_complete = false);
     let first = || own(at("a", &a1, Stranded));
-    let silent = |own, seconds| with(own, |it: &mut Own| it.silence = Duration::from_secs(seconds));
+    let silent = |own, seconds| with(own, |own: &mut Own| own.silence = Duration::from_secs(seconds));
     let resumed = a1.resumed(&report("copy", None, Stranded), true);
-    let [presumed, presumed_earlier] =
-        [60_000, 40_000].map(|unix_ms| with(resumed.clone(), |it| it.presumed_unix_ms = Some(unix_ms)));
+    let [presumed, presumed_earlier] = [60_000, 40_000].map(|unix_ms| {
+        with(resumed.clone(), |changed| {
+            changed.presumed_unix_ms = Some(unix_ms)
+        })
+    });
     #[rustfmt::skip]
     let table = [
         ("the first start", empty("a"), heard([]), Some(Step::Found)),
         ("not before all have had their time", empty("a"), unfinished(heard([])), None),
-        ("only `own` founds", with(empty("a"), |it| it.may_found = false), heard([]), None),
+        ("only `own` founds", with(empty("a"), |own| own.may_found = false), heard([]), None),
         ("the item of a cluster that has ended", empty("a"), posted(&b2), Some(Step::Found)),
         ("reinstalled", empty("a"), heard([at("b", &a1, Stranded)]), resume(&a1)),
         ("reinstalled after a takeover", empty("a"), heard([at("c", &b2, Follower)]), follow(&b2)),
@@ -133,7 +140,7 @@ fn each_event_of_a_machine_leads_to_its_step() {
         ("a clone that reaches only a follower", copy(), heard([at("b", &a1, Follower)]), follow(&a1)),
         ("a clone without a network", copy(), heard([]), follow(&a1)),
         ("a new address", copy(), heard([at("b", &a1, Stranded)]), resume(&a1)),
-        ("a new address, and no other router", with(copy(), |it| it.report.routers.clear()), heard([]), resume(&a1)),
+        ("a new address, and no other router", with(copy(), |own| own.report.routers.clear()), heard([]), resume(&a1)),
         ("a new address, and nine seconds of silence", silent(copy(), 9), heard([]), follow(&a1)),
         ("a new address, and ten", silent(copy(), 10), heard([]), Some(Step::Presume(a1.clone()))),
         ("the original answers at last", silent(copy(), 10), heard([at("a", &a1, Coordinator)]), follow(&a1)),
@@ -165,7 +172,8 @@ fn each_event_of_a_machine_leads_to_its_step() {
 
 #[test]
 fn only_a_changed_option_is_an_order_and_no_return_beats_a_promotion() {
-    let (one, two) = (["a".to_owned()], ["a".to_owned(), "b".to_owned()]);
+    let one = ["a".to_owned()];
+    let two = ["a".to_owned(), "b".to_owned()];
     for (before, now, named, expected) in [
         (None, "own", &[][..], None),
         (Some("own"), "own", &[], None),
@@ -175,10 +183,8 @@ fn only_a_changed_option_is_an_order_and_no_return_beats_a_promotion() {
     ] {
         assert_eq!(Order::of(before, now, named), expected, "{before:?} {now}");
     }
-    let (first, [a, b, z]) = (
-        claim(1, 1, "a"),
-        ["a", "b", "z"].map(|it| report(it, None, Stranded)),
-    );
+    let first = claim(1, 1, "a");
+    let [a, b, z] = ["a", "b", "z"].map(|name| report(name, None, Stranded));
     assert_eq!(first.resumed(&a, true), first);
     assert!(first < first.resumed(&a, false) && first < first.resumed(&z, true));
     assert!(first.resumed(&z, true).resumed(&z, false) < first.promoted(&b));
@@ -188,7 +194,11 @@ fn only_a_changed_option_is_an_order_and_no_return_beats_a_promotion() {
 fn a_promotion_is_a_hand_over_if_it_can_be_and_waits_for_earlier_releases() {
     let a1 = claim(1, 1, "a");
     let at = |router, standing| report(router, Some(a1.clone()), standing);
-    let earlier = |address: &str| with(heard([]), |it| it.without_role.push((address.to_owned(), false)));
+    let earlier = |address: &str| {
+        with(heard([]), |heard| {
+            heard.without_role.push((address.to_owned(), false))
+        })
+    };
     let obstacle = Some(Obstacle::EarlierRelease("x".to_owned()));
     for (me, heard, expected) in [
         (at("a", Coordinator), heard([]), (Promotion::Unchanged, None)),
@@ -257,7 +267,9 @@ fn servers(names: &str) -> Vec<Server> {
 
 fn ring(epoch: u64, names: &str, wanted_unix_ms: u64) -> PoolRecord {
     let ring = ResizeRecord::first(epoch, "h".to_owned(), servers(names), String::new());
-    with(PoolRecord::from(ring), |it| it.wanted_unix_ms = wanted_unix_ms)
+    with(PoolRecord::from(ring), |record| {
+        record.wanted_unix_ms = wanted_unix_ms
+    })
 }
 
 fn with_router(prefix: &str, level: u32) -> Vec<(String, String)> {
@@ -284,7 +296,8 @@ fn snapshot(revision: u64, records: &[(String, String)]) -> Snapshot {
 
 #[test]
 fn the_newest_records_are_those_of_the_highest_term_whatever_their_epoch() {
-    let [first, second, founded] = [claim(1, 1, "a"), claim(1, 2, "b"), claim(9, 1, "n")].map(|it| it.term);
+    let [first, second, founded] =
+        [claim(1, 1, "a"), claim(1, 2, "b"), claim(9, 1, "n")].map(|claim| claim.term);
     let saved = |line: &Term, ring: PoolRecord| Holdings {
         line: Some(line.clone()),
         followed: BTreeMap::from([("p".to_owned(), ring)]),
@@ -303,7 +316,11 @@ fn the_newest_records_are_those_of_the_highest_term_whatever_their_epoch() {
             ..saved(line, ring)
         }
     };
-    let whole = |held| with(held, |it: &mut Holdings| it.table = Some(Table::new(1)));
+    let whole = |held| {
+        with(held, |holdings: &mut Holdings| {
+            holdings.table = Some(Table::new(1))
+        })
+    };
     for (all, expected) in [
         (
             vec![
@@ -379,7 +396,7 @@ fn only_keys_that_two_lines_have_placed_differently_are_stale() {
         let ring = from
             .fence("h".to_owned(), servers(names), String::new())
             .distrusted();
-        with(from.with(ring), |it| it.wanted_unix_ms += 1)
+        with(from.with(ring), |record| record.wanted_unix_ms += 1)
     };
     for (what, was, now, served, expected) in [
         (

@@ -48,7 +48,8 @@ fn describe(ring: &ResizeRecord) -> String {
 }
 
 fn shape(kind: &str) -> Shape {
-    let (kind, servers) = (kind.to_owned(), Vec::new());
+    let kind = kind.to_owned();
+    let servers = Vec::new();
     Shape(BTreeMap::from([("main".to_owned(), PoolShape { kind, servers })]))
 }
 
@@ -160,7 +161,8 @@ impl Cluster {
 
     fn run(&mut self, seconds: u32) {
         for _ in 0..seconds * 4 {
-            (self.now, self.unix_ms) = (self.now + STEP, self.unix_ms + 250);
+            self.now += STEP;
+            self.unix_ms += 250;
             self.store.expire(self.now);
             let rests = (0..100).any(|_| (0..self.routers.len()).filter(|at| self.step(*at)).count() == 0);
             assert!(rests, "the routers never come to rest: {:?}", self.story);
@@ -169,7 +171,8 @@ impl Cluster {
 
     /// Runs the control logic of router `at` once, and returns whether that changed anything.
     fn step(&mut self, at: usize) -> bool {
-        let (view, now) = (self.view(), self.now);
+        let view = self.view();
+        let now = self.now;
         let router = &mut self.routers[at];
         if !router.is_running {
             return false;
@@ -185,11 +188,13 @@ impl Cluster {
             (seen.heard, seen.confirmed) = (0, 0);
             id
         });
-        (seen.session, seen.unix_ms) = (Some((session, now + SESSION_TTL)), self.unix_ms);
-        let switch = view
-            .switches
-            .get(&seen.routes.shape.fingerprint())
-            .filter(|_| !router.is_stuck);
+        seen.session = Some((session, now + SESSION_TTL));
+        seen.unix_ms = self.unix_ms;
+        let switch = if router.is_stuck {
+            None
+        } else {
+            view.switches.get(&seen.routes.shape.fingerprint())
+        };
         seen.routes.paused = switch.map_or(0, |switch| switch.revision);
         let decision = next(&router.settings, &view, seen, &mut router.timers, now);
         router.delays = decision
@@ -263,7 +268,8 @@ impl Cluster {
             Action::Follow => {
                 let record = &view.rings["main"].record;
                 router.seen.followed = BTreeMap::from([("main".to_owned(), record.clone())]);
-                (router.seen.heard, router.seen.knew_until) = (view.revision, Some(self.now + SESSION_TTL));
+                router.seen.heard = view.revision;
+                router.seen.knew_until = Some(self.now + SESSION_TTL);
                 if !router.is_stuck || record.phase != Phase::Fence {
                     router.seen.confirmed = view.revision;
                 }
@@ -271,7 +277,8 @@ impl Cluster {
             }
             Action::SwitchRoutes => {
                 self.story.push(format!("{} switches", router.settings.name));
-                (router.seen.routes.shape, router.seen.routes.offers) = (shape("replicated"), None);
+                router.seen.routes.shape = shape("replicated");
+                router.seen.routes.offers = None;
                 router.seen.offer = None;
                 None
             }
@@ -483,7 +490,8 @@ fn servers_that_leave_together_pass_the_guard() {
 fn a_request_to_leave_brings_back_no_server_that_left_through_another_router() {
     let leave = |cluster: &mut Cluster, router, list, server: &str| {
         cluster.desired(router, list, |desired| {
-            (desired.from, desired.leaving) = (LEAVE.to_owned(), [server.to_owned()].into());
+            desired.from = LEAVE.to_owned();
+            desired.leaving = [server.to_owned()].into();
         });
     };
     // The second request arrives before the first change begins, or in any of its phases.
@@ -592,7 +600,8 @@ fn a_replaced_server_is_given_up_only_if_it_is_the_one_that_fails() {
     for (old_fails, after_a_minute) in [(true, "steady: a"), (false, "pull: a -> a")] {
         let mut cluster = Cluster::of(1, Mode::Alone, "a");
         cluster.desired(0, "a", |desired| {
-            (desired.servers[0].address, desired.force) = ("new".to_owned(), true);
+            desired.servers[0].address = "new".to_owned();
+            desired.force = true;
         });
         while cluster.count("pull: a -> a") == 0 {
             cluster.step(0);

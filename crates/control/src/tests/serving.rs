@@ -21,7 +21,8 @@ enum Step {
 /// Takes a router with saved records through `steps`. It decides after each, and once a second while it waits.
 fn serves_after(on_partition: OnPartition, steps: &[Step]) -> bool {
     let mut cluster = Cluster::of(1, Mode::Cluster, "a b");
-    let (mut now, mut router) = (cluster.now, cluster.routers.remove(0));
+    let mut now = cluster.now;
+    let mut router = cluster.routers.remove(0);
     let (session, _) = router.seen.session.take().unwrap();
     router.settings.on_partition = on_partition;
     let mut serving = Serving::new(Mode::Cluster, now);

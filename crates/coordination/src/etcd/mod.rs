@@ -324,7 +324,8 @@ impl Etcd {
     }
 
     async fn watch_range(&self, watched: Value, since: Revision) -> Result<(), StoreError> {
-        let (slot, failures) = (self.watches.slot(&watched), self.servers.failures());
+        let slot = self.watches.slot(&watched);
+        let failures = self.servers.failures();
         let mut slot = slot.lock().await;
         slot.take_if(|watch| !watch.covers(since, failures));
         let changed = async {

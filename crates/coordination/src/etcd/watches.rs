@@ -58,7 +58,9 @@ struct Event {
 impl Watches {
     /// A place for a watch of `range` that no other caller uses now.
     pub(super) fn slot(&self, range: &Value) -> Slot {
-        let (mut all, owner, now) = (self.0.lock(), Handle::current().id(), clock::now());
+        let mut all = self.0.lock();
+        let owner = Handle::current().id();
+        let now = clock::now();
         let is_free = |kept: &Kept| Arc::strong_count(&kept.slot) == 1;
         let is_it = |kept: &Kept| is_free(kept) && kept.owner == owner && kept.range == *range;
         let slot = all.extract_if(.., |kept| is_it(kept)).next();

@@ -43,7 +43,8 @@ impl Heartbeats {
 
     /// Notes the heartbeats in an answer of the API, and returns their sessions.
     fn observe(&self, object: &Object) -> BTreeSet<SessionId> {
-        let (mut seen, now) = (self.seen.lock(), clock::now());
+        let mut seen = self.seen.lock();
+        let now = clock::now();
         let mut before = std::mem::take(&mut *seen);
         for (key, beat) in object.entries() {
             if let Ok(session) = key.parse().map(SessionId) {
@@ -88,7 +89,8 @@ impl Heartbeats {
 
     /// The heartbeats that have not changed for their session's TTL.
     fn overdue(&self, sessions: &Sessions) -> Vec<(SessionId, String)> {
-        let (seen, now) = (self.seen.lock(), clock::now());
+        let seen = self.seen.lock();
+        let now = clock::now();
         let ttl = |session| sessions.get(session).copied().unwrap_or(UNKNOWN_LASTS);
         let overdue = seen
             .iter()

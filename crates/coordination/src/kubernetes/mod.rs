@@ -115,7 +115,8 @@ impl Kubernetes {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let ((keeps_thread, dropped), watched) = (oneshot::channel(), Arc::clone(&objects));
+        let (keeps_thread, dropped) = oneshot::channel();
+        let watched = Arc::clone(&objects);
         let work = async move {
             tokio::select! {
                 _ = dropped => {}
@@ -167,7 +168,8 @@ impl Store for Kubernetes {
     }
 
     async fn open_session(&self, ttl: Duration) -> Result<SessionId, StoreError> {
-        let (id, objects) = (SessionId(host::random::u64() >> 1), &self.objects);
+        let id = SessionId(host::random::u64() >> 1);
+        let objects = &self.objects;
         let sent = clock::now();
         objects.heartbeats.begin(id).await?;
         let slack = Slack::new(ttl, sent, clock::now());

@@ -143,7 +143,7 @@ impl Records {
     fn copy(&self) -> Option<Arc<Known>> {
         let kept = self.kept.lock();
         let is_recent = kept.read_at.is_some_and(|at| clock::now() < at + COPY_LASTS);
-        kept.known.clone().filter(|_| is_recent)
+        if is_recent { kept.known.clone() } else { None }
     }
 
     /// Takes `object` as the copy, unless a newer one has overtaken it, and returns the copy.
@@ -180,7 +180,8 @@ impl Records {
     }
 
     async fn fetch(&self) -> Result<Arc<Known>, StoreError> {
-        let (before, sent) = (self.known(), clock::now());
+        let before = self.known();
+        let sent = clock::now();
         let (object, version) = self.map.read().await.inspect_err(|_| self.distrust())?;
         let known = self.learn(version, object, before.as_ref());
         self.kept.lock().read_at = Some(sent);
@@ -196,9 +197,9 @@ impl Records {
         freshness: Freshness,
         work: impl FnOnce(&Table) -> T,
     ) -> Result<T, StoreError> {
-        let known = match self.copy().filter(|_| freshness == Freshness::Watched) {
-            Some(known) => known,
-            None => self.fetch().await?,
+        let known = match self.copy() {
+            Some(known) if freshness == Freshness::Watched => known,
+            _ => self.fetch().await?,
         };
         Ok(work(&known.table))
     }
@@ -211,7 +212,8 @@ impl Records {
 
     /// Runs `work` on the current table and saves the result. `work` runs again if another router was faster.
     pub(super) async fn change<T>(&self, work: impl Fn(&mut Table) -> T) -> Result<T, StoreError> {
-        let (began, mut outdated) = (clock::now(), None);
+        let began = clock::now();
+        let mut outdated = None;
         let is_busy = (self.kept.lock().overtaken_at).is_some_and(|at| began < at + CLOSELY);
         if let Some(known) = self
             .known()
@@ -244,7 +246,8 @@ impl Records {
             }
             let text = serde_json::to_string(&table).expect("all keys of its maps are text or numbers");
             if !has_room(known.object.get(ENTRY).map_or(0, str::len), text.len()) {
-                let (name, kibibytes) = (self.map.name(), text.len() >> 10);
+                let name = self.map.name();
+                let kibibytes = text.len() >> 10;
                 return Err(StoreError::Refused(format!(
                     "ConfigMap {name} has no room for {kibibytes} KiB of records: use etcd for a cluster of this size"
                 )));

@@ -80,7 +80,8 @@ impl Slack {
             State::Ending => (State::None, true),
             _ => return false,
         };
-        (self.state, self.row) = (next, 0);
+        self.state = next;
+        self.row = 0;
         must_write
     }
 

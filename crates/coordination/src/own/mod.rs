@@ -96,12 +96,16 @@ impl Own {
         let before = changed.revision();
         changed.expire(now);
         let answer = work(&mut changed)?;
-        let Some(file) = locked.clone().filter(|_| changed.revision() != before) else {
-            self.saved.replace(changed);
-            return Ok(answer);
+        let file = match locked.clone() {
+            Some(file) if changed.revision() != before => file,
+            _ => {
+                self.saved.replace(changed);
+                return Ok(answer);
+            }
         };
         // The disk's thread ends the change, also if the caller has stopped waiting.
-        let (saved, disk) = (Arc::clone(&self.saved), file.disk().clone());
+        let saved = Arc::clone(&self.saved);
+        let disk = file.disk().clone();
         let job = disk.run(move |files| {
             let written = file.write(files, &changed);
             written.map_err(|error| StoreError::Refused(format!("{}: {error}", file.path().display())))?;

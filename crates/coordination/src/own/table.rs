@@ -57,7 +57,8 @@ impl Table {
             self.ends.entry(*session).or_insert(now + *ttl);
         }
         let ended = self.ends.extract_if(.., |_, end| *end <= now);
-        let (ended, before) = (Vec::from_iter(ended.map(|(session, _)| session)), self.revision);
+        let ended = Vec::from_iter(ended.map(|(session, _)| session));
+        let before = self.revision;
         self.end_sessions(&ended);
         self.revision > before
     }

@@ -157,7 +157,8 @@ impl PoolRecord {
         }
         let mut other = self.clone();
         hash.clone_into(&mut other.ring.hash);
-        (other.old_hash, other.ring.former) = (None, None);
+        other.old_hash = None;
+        other.ring.former = None;
         other.spread.copies = replicas;
         other.old_spread.copies = if self.old.is_empty() { 1 } else { replicas };
         other.contents.clear();
@@ -513,19 +514,23 @@ impl View {
         let waits = leader.waits.iter().cloned().map(delay(false));
         // A leader of an older release does not report that a change removes too many servers. Compute that
         // here as it does, counting all servers.
-        let guarded = self
-            .wants
-            .keys()
-            .filter(|_| FeatureLevel::of(leader) < FeatureLevel::REPORTS_FORCE);
-        let guarded = guarded.filter_map(|pool| Some(format!("pool {pool}: {}", self.loss(pool)?)));
+        let mut guarded = Vec::new();
+        if FeatureLevel::of(leader) < FeatureLevel::REPORTS_FORCE {
+            for pool in self.wants.keys() {
+                if let Some(loss) = self.loss(pool) {
+                    guarded.push(format!("pool {pool}: {loss}"));
+                }
+            }
+        }
         let for_force = leader.waits_for_force.iter().cloned().chain(guarded);
         waits.chain(for_force.map(delay(true))).collect()
     }
 
     fn loss(&self, pool: &str) -> Option<AlarmingLoss> {
-        let (ring, want) = (self.rings.get(pool)?, self.wants.get(pool)?);
+        let ring = self.rings.get(pool)?;
+        let want = self.wants.get(pool)?;
         let loss = AlarmingLoss::between(&addresses(&ring.record.new), &addresses(&want.record.servers));
-        loss.filter(|_| !want.record.force)
+        if want.record.force { None } else { loss }
     }
 
     /// The leader, which is the first live router that follows the records. It is harmless if two routers both
@@ -549,7 +554,9 @@ pub(crate) fn servers_of_others(prefix: &str, found: &Snapshot) -> BTreeMap<Stri
     let mut clusters: BTreeMap<&str, Snapshot> = BTreeMap::new();
     for record in &found.records {
         let name = record.key.strip_prefix(ROOT).and_then(|key| key.split_once('/'));
-        if let Some((name, _)) = name.filter(|_| !record.key.starts_with(prefix)) {
+        if let Some((name, _)) = name
+            && !record.key.starts_with(prefix)
+        {
             clusters.entry(name).or_default().records.push(record.clone());
         }
     }

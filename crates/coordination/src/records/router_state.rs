@@ -226,7 +226,9 @@ impl From<RouterState> for Router {
                 .map(|wait| wait.delay.why.clone())
                 .collect()
         };
-        let (waits, waits_for_force, mut finds) = (texts(false), texts(true), state.entries());
+        let waits = texts(false);
+        let waits_for_force = texts(true);
+        let mut finds = state.entries();
         finds.extend(state.unknown);
         Self {
             name: state.name,

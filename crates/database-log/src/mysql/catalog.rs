@@ -76,7 +76,8 @@ impl Catalog {
         queries: &Queries,
     ) -> io::Result<()> {
         loop {
-            let (rules, began) = (database.rules(), clock::now());
+            let rules = database.rules();
+            let began = clock::now();
             self.is_outdated.store(false, Ordering::Relaxed);
             database.report_tables(self.check(&rules, server, queries).await?);
             sleep(PAUSE_MIN.max(began.elapsed() * PAUSE_PER_CHECK)).await;
@@ -219,7 +220,8 @@ impl Settings {
             _ => false,
         };
         let problem = |wanted: &str| {
-            let (table, column) = (table.to_string(), wanted.to_owned());
+            let table = table.to_string();
+            let column = wanted.to_owned();
             match columns
                 .iter()
                 .find(|(column, _)| column.name.eq_ignore_ascii_case(wanted))
@@ -267,7 +269,8 @@ mod tests {
     #[test]
     fn a_definition_shows_changes_that_the_log_lacks() {
         let key = "CREATE TABLE `t` (\n  CONSTRAINT `CASCADE` FOREIGN KEY (`p`) REFERENCES `p` (`id`)";
-        let (mut settings, table) = (Settings::default(), Table::new(["shop", "t"]));
+        let mut settings = Settings::default();
+        let table = Table::new(["shop", "t"]);
         for (definition, word) in [
             (format!("{key} ON DELETE RESTRICT\n) ENGINE=InnoDB"), None),
             (

@@ -78,9 +78,8 @@ impl Columns {
         server: &Server,
         queries: &Queries,
     ) -> io::Result<&[Column]> {
-        let (table, shape) = (rows.table(), |columns: &[Column]| {
-            Some((rows.column_count(), rows.fits(columns)))
-        });
+        let table = rows.table();
+        let shape = |columns: &[Column]| Some((rows.column_count(), rows.fits(columns)));
         if self
             .tables
             .get(table)
@@ -92,7 +91,8 @@ impl Columns {
             }
             let columns = read(queries, table).await?.into_iter();
             let columns: Vec<Column> = columns.map(|(column, _)| column).collect();
-            let (read_at, read_for) = (server.written(queries).await?.offset(), shape(&columns));
+            let read_at = server.written(queries).await?.offset();
+            let read_for = shape(&columns);
             self.tables.insert(
                 table.clone(),
                 Known {

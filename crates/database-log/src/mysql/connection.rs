@@ -380,7 +380,8 @@ impl Connection {
     /// Runs an SQL query and returns the names of its columns, and its rows.
     pub(super) async fn query_with_names(&mut self, query: &str) -> io::Result<(Vec<String>, Rows)> {
         self.command(QUERY, query.as_bytes()).await?;
-        let (mut names, mut rows) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut rows = Vec::new();
         if self.packet().await?.first() == Some(&0) {
             return Ok((names, rows));
         }

@@ -25,7 +25,8 @@ fn value<'r>(rows: &'r Rows, name: &str) -> Option<&'r str> {
 
 /// Whether these variables are those of a member. MariaDB has the variables and the status in any case.
 fn is_member(variables: &Rows) -> bool {
-    let has_provider = value(variables, "wsrep_provider").is_some_and(|it| !matches!(it, "" | "none"));
+    let has_provider =
+        value(variables, "wsrep_provider").is_some_and(|provider| !matches!(provider, "" | "none"));
     has_provider && value(variables, "wsrep_on") != Some("OFF")
 }
 

@@ -158,7 +158,11 @@ impl Follower {
         let database = &*self.database;
         let reader = Reader::new(&session, log, (&from, &start), first_end.offset());
         // MySQL's set can hold transactions that are not in its files, such as those of a restored backup.
-        let mut first_end = Some(first_end).filter(|_| server.flavor == Flavor::MySql);
+        let mut first_end = if server.flavor == Flavor::MySql {
+            Some(first_end)
+        } else {
+            None
+        };
         let finished = watch::Sender::new(from);
         let applied = |end: End| {
             if let Some(positions) = database.positions() {
@@ -250,7 +254,9 @@ async fn check(queries: &Queries) -> io::Result<()> {
 /// Publishes where the visible log ends, how much of it is not finished, and how far the server is behind its
 /// primary. Returns when a query fails, or the log goes back.
 async fn watch_end(session: &Session, replica: &Replica, finished: &watch::Sender<Saved>) -> io::Result<()> {
-    let (status, server, queries) = (session.database.status(), &session.server, &session.queries);
+    let status = session.database.status();
+    let server = &session.server;
+    let queries = &session.queries;
     loop {
         if let Some(files) = queries.log_files().await? {
             status.backlog_bytes.set(backlog(&files, &finished.borrow()));

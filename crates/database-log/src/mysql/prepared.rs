@@ -95,7 +95,8 @@ mod tests {
             };
             2
         ];
-        let (mut held, mut prepared) = (Held::default(), Prepared::default());
+        let mut held = Held::default();
+        let mut prepared = Prepared::default();
         held.add(rows.clone());
         for id in ["first", "second"] {
             prepared.insert(id.to_owned(), &held, 3);

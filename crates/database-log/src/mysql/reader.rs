@@ -156,7 +156,11 @@ impl<'r> Reader<'r> {
             session,
             log,
             file: from.file.clone(),
-            created: from.created.filter(|_| matches!(start, Start::At { .. })),
+            created: if matches!(start, Start::At { .. }) {
+                from.created
+            } else {
+                None
+            },
             position: from.position,
             read: 0,
             first_end,
@@ -191,7 +195,9 @@ impl<'r> Reader<'r> {
         let mut is_new_file = false;
         let position = match &event {
             Event::File { name, position } => {
-                self.created = self.created.filter(|_| self.file == *name);
+                if self.file != *name {
+                    self.created = None;
+                }
                 self.file.clone_from(name);
                 is_new_file = true;
                 u32::try_from(*position).unwrap_or(0)
@@ -205,10 +211,8 @@ impl<'r> Reader<'r> {
             }
             _ => header.next_position,
         };
-        let (offset, status) = (
-            offset(&self.file, position.into()),
-            self.session.database.status(),
-        );
+        let offset = offset(&self.file, position.into());
+        let status = self.session.database.status();
         let then = self.event(header, offset, event).await?;
         status.transactions.add(u64::from(then == Then::Ends));
         // The saved position advances to each new file, so that the database can purge the previous one. It also
@@ -291,8 +295,12 @@ impl<'r> Reader<'r> {
             Event::Xa(step) => return self.xa(step).await,
             Event::Commit => {
                 if let Some(one_phase) = self.transaction.xa.take() {
-                    self.commit(Some(one_phase.held).filter(|_| !one_phase.is_unreadable))
-                        .await?;
+                    let held = if one_phase.is_unreadable {
+                        None
+                    } else {
+                        Some(one_phase.held)
+                    };
+                    self.commit(held).await?;
                 }
                 return Ok(Then::Ends);
             }
@@ -342,7 +350,8 @@ impl<'r> Reader<'r> {
 
     /// Estimates the commit time in MariaDB, which logs only the second in which the last statement began.
     fn committed_us(&self, header: &Header, offset: u64) -> u64 {
-        let (logged_us, now_us) = (u64::from(header.unix_seconds) * 1_000_000, now_us());
+        let logged_us = u64::from(header.unix_seconds) * 1_000_000;
+        let now_us = now_us();
         if now_us.saturating_sub(logged_us) < RECENT_US {
             return now_us;
         }
@@ -358,7 +367,8 @@ impl<'r> Reader<'r> {
         let transaction = &mut self.transaction;
         match step {
             Xa::Start => {
-                (transaction.xa, transaction.has_begun) = (Some(Preparing::default()), true);
+                transaction.xa = Some(Preparing::default());
+                transaction.has_begun = true;
                 return Ok(Then::GoesOn);
             }
             Xa::End(id) => {
@@ -418,8 +428,9 @@ impl<'r> Reader<'r> {
 
     /// The tables that a database may have had when it was dropped at `offset`.
     fn tables_in(&self, schema: &str, offset: u64) -> Vec<Table> {
-        let Some(mut tables) = self.session.catalog.seen().filter(|_| offset > self.first_end) else {
-            return self.session.database.rules().tables_in(schema);
+        let mut tables = match self.session.catalog.seen() {
+            Some(tables) if offset > self.first_end => tables,
+            _ => return self.session.database.rules().tables_in(schema),
         };
         tables.extend(self.columns.tables().cloned());
         let schema = schema.to_lowercase();
@@ -490,7 +501,8 @@ impl<'r> Reader<'r> {
             catalog,
             ..
         } = self.session;
-        let (rules, table) = (database.rules(), rows.table());
+        let rules = database.rules();
+        let table = rows.table();
         let is_forgotten = match &self.transaction.xa {
             Some(xa) => xa.held.has_whole(table),
             None => self.transaction.batch.exceeds(table, rules.max_rows),

@@ -20,7 +20,8 @@ pub(super) async fn identify(connection: &mut Connection) -> io::Result<Identity
     const QUERY: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN \
         ('hostname', 'port', 'socket', 'server_id', 'server_uuid', 'read_only', 'innodb_read_only')";
     galera::expect_working(connection).await?;
-    let (mut parts, mut is_read_only) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut is_read_only = false;
     for row in connection.query(QUERY).await? {
         match &row[..] {
             [Some(name), Some(value)] if name.ends_with("read_only") => is_read_only |= is_on(value),
@@ -176,7 +177,9 @@ mod tests {
     #[test]
     fn the_delay_is_known_only_on_a_primary_and_on_a_running_replica() {
         let names = ["Replica_IO_Running", "Seconds_Behind_Source"].map(str::to_owned);
-        let (running, cut_off, stopped) = (("Yes", Some("7")), ("Connecting", Some("0")), ("Yes", None));
+        let running = ("Yes", Some("7"));
+        let cut_off = ("Connecting", Some("0"));
+        let stopped = ("Yes", None);
         for (rows, traits, expected) in [
             (&[][..], "", Some(0)),
             (&[], "read-only", None),

@@ -245,7 +245,8 @@ impl Server {
             if from.seen.is_none() && self.flavor == Flavor::MySql {
                 next.gtids = Gtids::default();
             }
-            let (file, position) = (from.file.clone(), from.position);
+            let file = from.file.clone();
+            let position = from.position;
             return Ok(Ok((next, Start::At { file, position })));
         }
         let servers = format!("{} has taken over from {}", self.name, from.server);

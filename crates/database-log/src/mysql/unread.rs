@@ -39,7 +39,11 @@ impl Unread {
     /// Records that a change to `table` could not be read. `None` means that any table may have changed.
     pub(super) fn add(&self, table: Option<&Table>, why: &str, batch: &Arc<Batch>) {
         let mut waiting = self.waiting.lock();
-        let table = table.filter(|_| waiting.tables.len() < TABLES_MAX);
+        let table = if waiting.tables.len() < TABLES_MAX {
+            table
+        } else {
+            None
+        };
         waiting
             .tables
             .insert(table.map(|table| table.parts.clone()), why.to_owned());

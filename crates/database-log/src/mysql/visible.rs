@@ -83,7 +83,9 @@ impl Visible {
             sleep(pause).await;
         }
         self.next_wait = Some(clock::now() + SPACING);
-        let (mut pause, mut first_waits, mut give_up) = (PAUSE_MIN, None, clock::now() + COMMIT_MAX);
+        let mut pause = PAUSE_MIN;
+        let mut first_waits = None;
+        let mut give_up = clock::now() + COMMIT_MAX;
         loop {
             match (server.flavor, begun.gtid) {
                 (Flavor::MariaDb, _) => self.offset = server.committed_offset(queries).await?,

@@ -56,9 +56,12 @@ impl Applier<'_> {
     /// Runs until `changes` is closed.
     pub(super) async fn run(mut self, mut changes: mpsc::Receiver<Read>) -> io::Result<()> {
         let mut snapshot = Snapshot::read(self.queries).await?;
-        let (mut held, mut statements) = (Vec::new(), Vec::new());
-        let (mut asked, mut snapshot_pause) = (clock::now(), SNAPSHOT_PAUSE_MIN);
-        let (mut checked, mut check_pause) = (clock::now(), Duration::ZERO);
+        let mut held = Vec::new();
+        let mut statements = Vec::new();
+        let mut asked = clock::now();
+        let mut snapshot_pause = SNAPSHOT_PAUSE_MIN;
+        let mut checked = clock::now();
+        let mut check_pause = Duration::ZERO;
         let mut has_moved = true;
         let until = |at: Instant| sleep_until(at.into());
         loop {
@@ -71,7 +74,8 @@ impl Applier<'_> {
                 () = until(check_at) => {
                     let began = clock::now();
                     self.check(&mut statements).await?;
-                    (checked, has_moved) = (clock::now(), false);
+                    checked = clock::now();
+                    has_moved = false;
                     check_pause = (began.elapsed() * CHECK_PAUSE_FACTOR).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX);
                 }
                 // A timer would round the wait up to the next millisecond, even if it is due.

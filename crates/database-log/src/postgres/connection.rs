@@ -89,7 +89,9 @@ fn text(body: &mut Bytes) -> io::Result<String> {
 
 /// Parses PostgreSQL's error message, in which each field is a type letter followed by a string.
 fn server_error(mut body: Bytes) -> io::Error {
-    let (mut code, mut message, mut hint) = (String::new(), String::new(), String::new());
+    let mut code = String::new();
+    let mut message = String::new();
+    let mut hint = String::new();
     while body.first().is_some_and(|field| *field != 0) {
         let field = body.get_u8();
         let Ok(value) = text(&mut body) else { break };
@@ -217,10 +219,8 @@ impl Connection {
                 if length < 4 || length > MESSAGE_MAX_BYTES && head[0] != b'd' {
                     return Err(invalid("length of a message"));
                 }
-                if let Some(start) = self
-                    .input
-                    .get(5..START_BYTES)
-                    .filter(|_| length > MESSAGE_MAX_BYTES)
+                if let Some(start) = self.input.get(5..START_BYTES)
+                    && length > MESSAGE_MAX_BYTES
                 {
                     self.cut = Some((Bytes::copy_from_slice(start), length + 1));
                     continue;
@@ -263,7 +263,8 @@ impl Connection {
         let mut out = BytesMut::new();
         frontend::query(query, &mut out)?;
         self.send(&out).await?;
-        let (mut rows, mut failed) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut failed = None;
         loop {
             match self.frame().await {
                 Ok(Frame { tag: b'D', body }) => rows.push(row(body)?),

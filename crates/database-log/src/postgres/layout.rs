@@ -63,11 +63,14 @@ impl Part {
             facts.insert(format!("{} {} {}", column.number, column.name, column.type_oid));
             facts.extend(column.labels.iter().cloned());
         }
-        let (mut sources, mut is_inherited) = (BTreeSet::new(), plugin == Plugin::TestDecoding);
-        for (publication, listed) in catalog.published(relation).filter(|_| plugin == Plugin::PgOutput) {
-            let listed = listed.map_or("", |listed| &listed.version);
-            sources.insert(format!("{} {} {listed}", publication.name, publication.version));
-            is_inherited |= !publication.tables.contains_key(&relation.oid);
+        let mut sources = BTreeSet::new();
+        let mut is_inherited = plugin == Plugin::TestDecoding;
+        if plugin == Plugin::PgOutput {
+            for (publication, listed) in catalog.published(relation) {
+                let listed = listed.map_or("", |listed| &listed.version);
+                sources.insert(format!("{} {} {listed}", publication.name, publication.version));
+                is_inherited |= !publication.tables.contains_key(&relation.oid);
+            }
         }
         let columns = || relation.columns.iter();
         Self {

@@ -113,7 +113,8 @@ impl Follower {
         let mut retries = Retries::default();
         self.database.status().set_role(Role::Disconnected);
         let following = async {
-            let (mut unreadable, mut errors) = (None, Vec::new());
+            let mut unreadable = None;
+            let mut errors = Vec::new();
             while let Err(error) = self.follow(&mut unreadable).await {
                 errors.retain(|earlier| *earlier == error.to_string());
                 if self.database.status().role() == Role::Reader && slot::may_be_unreadable(&error) {
@@ -145,7 +146,8 @@ impl Follower {
     /// Follows the log until an error, or until the URL leads to another server. `unreadable` is why the last attempt
     /// could not get past a change.
     async fn follow(&self, unreadable: &mut Option<String>) -> io::Result<()> {
-        let (chosen, status) = (choice::choose(&self.url, self).await?, self.database.status());
+        let chosen = choice::choose(&self.url, self).await?;
+        let status = self.database.status();
         let following = async {
             let mut queries = self.connect(&chosen, Purpose::Queries).await?;
             let schema = self.prepare(&chosen, &mut queries, unreadable.take()).await?;
@@ -242,7 +244,11 @@ impl Follower {
             None => {}
         }
         self.seen.send_replace(Some(now));
-        let before = self.settled.borrow().clone().filter(|_| found == Found::Usable);
+        let before = if found == Found::Usable {
+            self.settled.borrow().clone()
+        } else {
+            None
+        };
         let schema = Schema::read(Arc::clone(&self.database), queries, (&self.slot, plugin), before).await?;
         self.settled.send_replace(Some(schema.handled.clone()));
         Ok(schema)
@@ -250,7 +256,8 @@ impl Follower {
 
     /// Waits until the slot is free, and tracks the active reader's progress meanwhile.
     async fn stand_by(&self, queries: &mut Connection, schema: &mut Schema) -> io::Result<()> {
-        let (status, mut end) = (self.database.status(), LogEnd::default());
+        let status = self.database.status();
+        let mut end = LogEnd::default();
         let mut checked = clock::now();
         // The reader has deleted the keys for a layout once it confirms a position that is younger than the layout.
         let mut layout = Some((schema.layout(), None));
@@ -288,7 +295,8 @@ impl Follower {
         queries: &mut Connection,
         schema: &mut Schema,
     ) -> io::Result<()> {
-        let (database, plugin) = (&*self.database, schema.plugin);
+        let database = &*self.database;
+        let plugin = schema.plugin;
         let checks = self.connect(chosen, Purpose::Queries).await?;
         let mut confirmer = Confirmer::new(checks, &self.slot, database.status()).await?;
         self.seen.send_modify(|seen| {
@@ -301,7 +309,8 @@ impl Follower {
         }
         let (entries, to_decode) = mpsc::channel(MESSAGES_MAX);
         let (changes, to_apply) = mpsc::channel(MESSAGES_MAX);
-        let (of_rows, progress) = (watch::Sender::new(Progress::default()), watch::Sender::default());
+        let of_rows = watch::Sender::new(Progress::default());
+        let progress = watch::Sender::default();
         let (tracker, tracked) = tracker::<Lsn>();
         // Each stage ends when the one before it drops its sender.
         let reading = async {

@@ -138,7 +138,8 @@ fn of_column(
             .iter()
             .map(|column| column.name.as_str())
             .collect();
-        let (column, advice) = (name.to_owned(), service::did_you_mean(name, &columns));
+        let column = name.to_owned();
+        let advice = service::did_you_mean(name, &columns);
         return Some(ColumnProblem::Unknown {
             table,
             column,

@@ -64,7 +64,8 @@ fn wanted(catalog: &Catalog) -> [BTreeMap<u32, &Relation>; 2] {
         .filter(is_whole)
         .map(|table| (table.oid, table))
         .collect();
-    let (mut updates, mut inserts) = (wholes.clone(), BTreeMap::new());
+    let mut updates = wholes.clone();
+    let mut inserts = BTreeMap::new();
     for table in catalog
         .relations
         .values()
@@ -112,7 +113,8 @@ pub(super) fn awaited<'c>(catalog: &'c Catalog, slot: &str) -> Vec<&'c Relation>
 
 /// Returns the statements that bring the publications up to date.
 fn statements(catalog: &Catalog, slot: &str, wait: Wait) -> Vec<String> {
-    let (mut drops, mut adds) = (Vec::new(), Vec::new());
+    let mut drops = Vec::new();
+    let mut adds = Vec::new();
     for (known, wanted) in kept(catalog, slot) {
         let alter = format!("ALTER PUBLICATION \"{}\"", known.name);
         // A publication from before an upgrade lacks this setting. It changes which tables are wanted.

@@ -111,7 +111,8 @@ impl Schema {
 
     /// Records that the router that reads the log has deleted the keys for a layout.
     pub(super) fn leave_to_reader(&mut self, layout: Layout) {
-        (self.handled, self.is_handled) = (layout, false);
+        self.handled = layout;
+        self.is_handled = false;
         self.show_published();
     }
 
@@ -121,12 +122,15 @@ impl Schema {
     }
 
     fn publications(&self) -> Vec<String> {
-        let known = self
+        if self.plugin != Plugin::PgOutput {
+            return Vec::new();
+        }
+        let mut names: Vec<String> = self
             .catalog
             .publications
             .iter()
-            .filter(|_| self.plugin == Plugin::PgOutput);
-        let mut names: Vec<String> = known.map(|known| known.name.clone()).collect();
+            .map(|known| known.name.clone())
+            .collect();
         names.sort();
         names
     }
@@ -150,7 +154,9 @@ impl Schema {
             return Ok(false);
         }
         self.catalog = Catalog::read(queries, &rules, &self.slot).await?;
-        (self.rules, self.is_handled, self.publish_at) = (rules, false, Some(clock::now()));
+        self.rules = rules;
+        self.is_handled = false;
+        self.publish_at = Some(clock::now());
         Ok(true)
     }
 
@@ -187,9 +193,10 @@ impl Schema {
                     joined.push(table);
                 }
             }
-            let waiting = joined.iter().filter(|_| !running.is_empty());
-            self.joined
-                .extend(waiting.map(|table| (table.clone(), running.clone())));
+            if !running.is_empty() {
+                self.joined
+                    .extend(joined.iter().map(|table| (table.clone(), running.clone())));
+            }
             tables.extend(joined);
             self.handled = layout;
         }
@@ -276,7 +283,10 @@ impl Schema {
             .rules
             .of(change.table())
             .flat_map(|template| template.columns());
-        let (true, Change::Row { table, old, new }) = (used.any(is_boolean), change) else {
+        if !used.any(is_boolean) {
+            return None;
+        }
+        let Change::Row { table, old, new } = change else {
             return None;
         };
         let respell = |mut row: Row| {

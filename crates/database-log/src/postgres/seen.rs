@@ -159,14 +159,13 @@ impl Seen {
     /// if it has left out the commit that the router had read last.
     pub(super) fn receive(&mut self, end: Lsn, committed_us: Option<u64>) -> bool {
         self.end = self.end.max(end);
-        let (commit, awaited) = (
-            committed_us.map(|at_us| Commit { end, at_us }),
-            self.commit.filter(|_| self.awaits_commit),
-        );
+        let commit = committed_us.map(|at_us| Commit { end, at_us });
+        let awaited = if self.awaits_commit { self.commit } else { None };
         if awaited.is_some_and(|awaited| end < awaited.end) {
             return true;
         }
-        self.commit = commit.or(self.commit.filter(|_| awaited.is_none()));
+        let earlier = if awaited.is_none() { self.commit } else { None };
+        self.commit = commit.or(earlier);
         self.awaits_commit = false;
         awaited.is_none() || awaited == commit
     }

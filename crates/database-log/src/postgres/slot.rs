@@ -57,10 +57,13 @@ impl Slot<'_> {
         );
         let found = self.queries.query(&query).await?.into_iter().next();
         if let Some([Some(plugin), Some(status), Some(database)]) = found.as_deref() {
-            let Some(plugin) = Plugin::named(plugin).filter(|_| database == of_database) else {
-                return Err(io::Error::other(format!(
-                    "the replication slot {slot} belongs to another application (plugin {plugin}, database {database}): add ?slot=NAME to the URL"
-                )));
+            let plugin = match Plugin::named(plugin) {
+                Some(plugin) if database == of_database => plugin,
+                _ => {
+                    return Err(io::Error::other(format!(
+                        "the replication slot {slot} belongs to another application (plugin {plugin}, database {database}): add ?slot=NAME to the URL"
+                    )));
+                }
             };
             if status != "lost" {
                 return Ok((plugin, Found::Usable));
@@ -114,7 +117,8 @@ impl Slot<'_> {
     /// Chooses the plugin of a new slot. For `pgoutput` it prepares the publications, which must be older than the
     /// slot.
     async fn choose_plugin(&mut self) -> io::Result<Plugin> {
-        let (rules, slot) = (self.database.rules(), self.name);
+        let rules = self.database.rules();
+        let slot = self.name;
         let catalog = Catalog::read(self.queries, &rules, slot).await?;
         let mut refusal = None;
         // An operator who has created the publication wants `pgoutput`.

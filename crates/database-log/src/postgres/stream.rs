@@ -150,7 +150,8 @@ pub(super) async fn decode(
                     let Some((xid, batch)) = &begun else { continue };
                     for change in of_message {
                         batch.expect(1);
-                        let (xid, batch) = (*xid, batch.clone());
+                        let xid = *xid;
+                        let batch = batch.clone();
                         changes
                             .send(Read { xid, change, batch })
                             .await

@@ -131,10 +131,8 @@ impl<'a> Confirmer<'a> {
 
     /// Advances the slot after the replication connection was closed.
     pub(super) async fn advance_slot(&mut self, Lsn(finished): Lsn) -> io::Result<()> {
-        let (slot, to) = (
-            self.slot,
-            format!("{:X}/{:X}", finished >> 32, finished & 0xFFFF_FFFF),
-        );
+        let slot = self.slot;
+        let to = format!("{:X}/{:X}", finished >> 32, finished & 0xFFFF_FFFF);
         let query = format!(
             "SELECT pg_replication_slot_advance(slot_name, '{to}') FROM pg_replication_slots \
              WHERE slot_name = '{slot}' AND confirmed_flush_lsn < '{to}'"

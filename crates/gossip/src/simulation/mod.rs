@@ -424,7 +424,8 @@ fn print_row(count: usize) {
     for seed in 0..rounds {
         let mut cluster = Simulation::new(count, true, Faults::default(), seed);
         cluster.run_until(seconds(5));
-        let (packets, bytes) = (cluster.packets, cluster.bytes);
+        let packets = cluster.packets;
+        let bytes = cluster.bytes;
         cluster.run_until(seconds(15));
         if seed == 0 {
             let each = |sum: u64| sum as f64 / 10.0 / count as f64;

@@ -73,7 +73,9 @@ impl Machine {
         with(|world| {
             world.kill(self);
             let state = &mut world.machines[self.0];
-            (state.tasks, state.is_alive, state.has_power) = (Some(tasks), true, true);
+            state.tasks = Some(tasks);
+            state.is_alive = true;
+            state.has_power = true;
             state.process += 1;
             Arc::clone(&state.signal).wake();
             world.deliver_all();
@@ -158,7 +160,9 @@ impl Machine {
 impl World {
     pub(super) fn kill(&mut self, machine: Machine) {
         let state = &mut self.machines[machine.0];
-        (state.is_alive, state.is_paused, state.steps_left) = (false, false, None);
+        state.is_alive = false;
+        state.is_paused = false;
+        state.steps_left = None;
         self.ended.extend(state.tasks.take());
         self.close_sockets(machine);
     }

@@ -44,7 +44,9 @@ impl Machine {
     /// for the time `holds`.
     pub fn set_trap(self, server: Self, pattern: &str, holds: Duration) -> Trap {
         with(|world| {
-            let (number, way, pattern) = (world.next_serial(), (self, server), pattern.into());
+            let number = world.next_serial();
+            let way = (self, server);
+            let pattern = pattern.into();
             let trap = TrapState { way, pattern, holds };
             world.network.traps.insert(number, trap);
             Trap(number)
@@ -240,7 +242,8 @@ impl World {
         if self.now < until {
             return self.schedule(until, Event::Deliver(sender.0));
         }
-        (socket.is_reset, socket.sent) = (true, [(until, Segment::Reset)].into());
+        socket.is_reset = true;
+        socket.sent = [(until, Segment::Reset)].into();
         socket.wake();
     }
 

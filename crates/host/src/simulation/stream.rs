@@ -38,8 +38,9 @@ pub async fn connect(address: SocketAddr) -> io::Result<Stream> {
                 return Poll::Pending;
             }
             let backlog = network.listeners.get_mut(&(there, address.port()));
-            let Some(backlog) = backlog.filter(|_| !links.contains(&Link::Refuses)) else {
-                return Poll::Ready(Err(ErrorKind::ConnectionRefused.into()));
+            let backlog = match backlog {
+                Some(backlog) if !links.contains(&Link::Refuses) => backlog,
+                _ => return Poll::Ready(Err(ErrorKind::ConnectionRefused.into())),
             };
             let end = End(network.connections.len(), 0);
             network.connections.push([here, there].map(Socket::new));

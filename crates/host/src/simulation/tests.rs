@@ -16,7 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Starts a simulated server and connects to it. Returns its machine, the connection, and the bytes that it
 /// has read.
 async fn connected() -> (Machine, Stream, Rc<RefCell<Vec<u8>>>) {
-    let (server, read) = (Machine::new("server"), Rc::new(RefCell::new(Vec::new())));
+    let server = Machine::new("server");
+    let read = Rc::new(RefCell::new(Vec::new()));
     let own = Rc::clone(&read);
     server.start(async move {
         let mut stream = Listener::bind(1).accept().await;
@@ -85,9 +86,11 @@ fn peers_notice_a_kill_at_once_and_a_power_failure_after_the_restart() {
 #[test]
 fn tasks_that_wake_together_run_in_the_order_of_their_start() {
     run(Setup::default(), async {
-        let (sender, order) = (watch::Sender::new(()), Rc::new(RefCell::new(Vec::new())));
+        let sender = watch::Sender::new(());
+        let order = Rc::new(RefCell::new(Vec::new()));
         for number in 0..20 {
-            let (mut receiver, order) = (sender.subscribe(), Rc::clone(&order));
+            let mut receiver = sender.subscribe();
+            let order = Rc::clone(&order);
             crate::spawn(async move {
                 receiver.changed().await.unwrap();
                 order.borrow_mut().push(number);

@@ -117,7 +117,8 @@ impl World {
         self.wakeups.is_awake.store(true, Ordering::Relaxed);
         let now = tokio::time::Instant::now().into_std();
         if now > self.now {
-            (self.now, self.polls_at_once) = (now, 0);
+            self.now = now;
+            self.polls_at_once = 0;
         }
         while let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
             match due.remove() {

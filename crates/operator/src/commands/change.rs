@@ -147,11 +147,15 @@ fn edit(
     };
     if args.dry_run {
         let answer = session.post(path, &body)?;
-        let (preview, change) = (read(&answer)?, read(&session.get("/change")?)?);
-        let note =
-            coordinator_note(&change, &preview).filter(|_| members.retirement(&preview).successor.is_none());
-        let note = note.map(|note| paragraph("Note: ", &sentence(&note)));
-        let text = shown(&preview) + &note.unwrap_or_default();
+        let preview = read(&answer)?;
+        let change = read(&session.get("/change")?)?;
+        let note = match coordinator_note(&change, &preview) {
+            Some(note) if members.retirement(&preview).successor.is_none() => {
+                paragraph("Note: ", &sentence(&note))
+            }
+            _ => String::new(),
+        };
+        let text = shown(&preview) + &note;
         session.result(&answer, &(text + "This was a dry run. Nothing was changed.\n"));
         return Ok(());
     }
@@ -164,7 +168,8 @@ fn edit(
         at_start = read(&session.post(path, &body)?)?;
     }
     members.retirement(&preview).begin(session)?;
-    (body["dry_run"], body["force"]) = (json!(false), json!(preview::empties_a_server(&preview)));
+    body["dry_run"] = json!(false);
+    body["force"] = json!(preview::empties_a_server(&preview));
     let accepted: Topology = read(&session.post(path, &body)?)?;
     let named = Vec::from_iter(
         body["servers"]
@@ -208,7 +213,8 @@ fn edit(
         } else {
             format!("{name} at {address}")
         };
-        let is_down = preview::leaving(&preview).any(|it| it.address == **address && it.error.is_some());
+        let is_down =
+            preview::leaving(&preview).any(|server| server.address == **address && server.error.is_some());
         let said = match is_down {
             true => format!("The cluster no longer uses {server}, which is down."),
             false => format!("You may switch off {server}."),
@@ -268,7 +274,8 @@ fn is_used(topology: &Value, address: &str) -> bool {
 
 /// Previews a change until its new servers answer. A mistyped address thus leaves no change that waits for ever.
 fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Value, Preview), Failure> {
-    let (began, mut has_remarked) = (clock::now(), false);
+    let began = clock::now();
+    let mut has_remarked = false;
     loop {
         let answer = session.post(path, body)?;
         let preview: Preview = read(&answer)?;
@@ -286,7 +293,9 @@ fn await_new_servers(session: &Session, path: &str, body: &Value) -> Result<(Val
             continue;
         }
         let silent = preview::joining(&preview).find_map(|server| {
-            let (name, address, why) = (&server.name, &server.address, server.error.as_ref()?);
+            let name = &server.name;
+let address = &server.address;
+let why = server.error.as_ref()?;
             Some(format!(
                 "{name} is unreachable at {address}: {why}. Nothing was changed. Start the server first, or add :ascii:tls if it uses TLS"
             ))
@@ -438,8 +447,11 @@ fn follow(
     began: Instant,
     losses: &mut Losses,
 ) -> Result<(Value, Change), Failure> {
-    let (mut watch, mut bar) = (Watch::new(goal), Bar::default());
-    let (mut answered, mut logged, mut told) = (None, began, BTreeSet::new());
+    let mut watch = Watch::new(goal);
+    let mut bar = Bar::default();
+    let mut answered = None;
+    let mut logged = began;
+    let mut told = BTreeSet::new();
     loop {
         let answers = session
             .get("/topology")

@@ -22,22 +22,21 @@ pub(super) fn init(session: &Session, args: &Init) -> Result<(), Failure> {
     await_member(session)?;
     let founded: Founded = read(&session.post("/member/init", &json!({"force": args.force}))?)?;
     session.draw("The cluster is founded. Waiting for its machines");
-    let (until, result) = (clock::now() + JOIN_TIMEOUT, json!(founded));
+    let until = clock::now() + JOIN_TIMEOUT;
+    let result = json!(founded);
     loop {
         let cluster: Overview = read(&session.get("/cluster/checks")?)?;
         let is_listed = |name: &String| {
             cluster
                 .pools
                 .iter()
-                .flat_map(|it| &it.servers)
-                .any(|it| it.name == *name)
+                .flat_map(|pool| &pool.servers)
+                .any(|server| server.name == *name)
         };
         let problems = status::problems(&cluster);
         if founded.servers.iter().all(is_listed) && cluster.change().is_over() && problems.is_empty() {
-            let (machines, names) = (
-                several(founded.servers.len(), "machine"),
-                founded.servers.join(", "),
-            );
+            let machines = several(founded.servers.len(), "machine");
+            let names = founded.servers.join(", ");
             session.result(
                 &result,
                 &paragraph("", &format!("The cluster serves, with {machines}: {names}.")),
@@ -45,7 +44,11 @@ pub(super) fn init(session: &Session, args: &Init) -> Result<(), Failure> {
             return Ok(());
         }
         if until <= clock::now() {
-            let problems = String::from_iter(problems.iter().map(|it| format!("{} {} ", it.what, it.cure)));
+            let problems = String::from_iter(
+                problems
+                    .iter()
+                    .map(|problem| format!("{} {} ", problem.what, problem.cure)),
+            );
             let why = format!(
                 "the cluster is founded, but is not complete yet. {problems}Run `hearth status` on each machine that is missing"
             );
@@ -59,7 +62,8 @@ pub(super) fn init(session: &Session, args: &Init) -> Result<(), Failure> {
 }
 
 fn await_member(session: &Session) -> Result<(), Failure> {
-    let (until, address) = (clock::now() + START_TIMEOUT, &session.address);
+    let until = clock::now() + START_TIMEOUT;
+    let address = &session.address;
     loop {
         match session.get("/member") {
             Err(Failure::Unavailable(_)) if clock::now() < until => pause(POLL),

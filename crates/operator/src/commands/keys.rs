@@ -80,7 +80,8 @@ fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result
     };
     let mut answer = request(true)?;
     let dry_run: Deletion = read(&answer)?;
-    let (facts, warnings) = (delete::preview(&dry_run), json!(delete::warnings(&dry_run)));
+    let facts = delete::preview(&dry_run);
+    let warnings = json!(delete::warnings(&dry_run));
     if args.dry_run {
         answer["warnings"] = warnings;
         session.result(&answer, &facts);
@@ -134,7 +135,7 @@ fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result
     Ok(())
 }
 
-/// Waits until no server has pending deletes. Returns those that still have some after `patience`.
+/// Waits until no server has pending deletes. Returns those that still have some after `timeout`.
 fn await_servers(session: &Session, timeout: Duration) -> Result<BTreeSet<String>, Failure> {
     let until = clock::now() + timeout;
     loop {

@@ -37,10 +37,11 @@ impl Members {
     /// Puts a member's server in the place of each bare name. Of two namesakes, it is the one that the pool lacks.
     pub(super) fn with_addresses(&self, words: &[String]) -> Result<Vec<String>, Failure> {
         let entry = |name: &String| {
-            let Some(cluster) = self.0.as_ref().filter(|_| !name.contains([':', '=', '/'])) else {
-                return Ok(name.clone());
+            let cluster = match &self.0 {
+                Some(cluster) if !name.contains([':', '=', '/']) => cluster,
+                _ => return Ok(name.clone()),
             };
-            let is_listed = |address: &str| listed(cluster).any(|it| it.address == address);
+            let is_listed = |address: &str| listed(cluster).any(|server| server.address == address);
             let servers = members(cluster).filter_map(|member| {
                 (member.server.clone()).filter(|server| member.name == *name || server.name == *name)
             });
@@ -60,8 +61,10 @@ impl Members {
     /// The names of the servers that an operator means, who may give the present name of a renamed machine.
     pub(super) fn server_names(&self, names: &[String]) -> Vec<String> {
         let renamed = |name: &String| {
-            let cluster = (self.0.as_ref()).filter(|cluster| listed(cluster).all(|it| it.name != *name))?;
-            listed(cluster).find(|it| member_of(cluster, it).is_some_and(|member| member.name == *name))
+            let cluster =
+                (self.0.as_ref()).filter(|cluster| listed(cluster).all(|server| server.name != *name))?;
+            listed(cluster)
+                .find(|server| member_of(cluster, server).is_some_and(|member| member.name == *name))
         };
         (names
             .iter()
@@ -73,23 +76,29 @@ impl Members {
         let Some(cluster) = &self.0 else {
             return Retirement::default();
         };
-        let leaves =
-            |it: &&Server| it.leaves || preview::leaving(preview).any(|old| old.address == it.address);
+        let leaves = |server: &&Server| {
+            server.leaves || preview::leaving(preview).any(|old| old.address == server.address)
+        };
         let (leaving, staying): (Vec<_>, Vec<_>) = listed(cluster).partition(leaves);
         let lost = cluster.routers.iter().filter(|router| {
             router.contact != Contact::Answers
                 && leaving
                     .iter()
-                    .any(|it| it.error.is_some() && share_machine(router, it))
+                    .any(|server| server.error.is_some() && share_machine(router, server))
         });
-        let coordinator = cluster.change().cluster.and_then(|it| it.coordinator?.address);
+        let coordinator = cluster
+            .change()
+            .cluster
+            .and_then(|role| role.coordinator?.address);
         let is_coordinator = |member: &Member| Some(&member.admin) == coordinator.as_ref();
         let role_leaves = leaving
             .iter()
-            .any(|it| member_of(cluster, it).is_some_and(is_coordinator));
-        let mut candidates = staying.iter().filter(|it| role_leaves && it.error.is_none());
+            .any(|server| member_of(cluster, server).is_some_and(is_coordinator));
+        let mut candidates = staying
+            .iter()
+            .filter(|server| role_leaves && server.error.is_none());
         Retirement {
-            successor: candidates.find_map(|it| member_of(cluster, it)).cloned(),
+            successor: candidates.find_map(|server| member_of(cluster, server)).cloned(),
             lost_routers: lost.map(|router| router.name.clone()).collect(),
         }
     }
@@ -107,7 +116,8 @@ pub(super) struct Retirement {
 impl Retirement {
     /// What the operator must know before the question.
     pub(super) fn facts(&self) -> String {
-        let role = (self.successor.iter()).map(|it| format!("The coordinator's role moves to {}.", it.name));
+        let role = (self.successor.iter())
+            .map(|successor| format!("The coordinator's role moves to {}.", successor.name));
         let routers = self.lost_routers.iter().map(|name| {
             format!(
                 "The router {name} is down, and is removed too. Another one takes over its pending deletes."

@@ -37,7 +37,8 @@ const SAFE: Condition = Condition {
 };
 
 pub(super) fn wait(session: &Session, args: &args::Until) -> Result<(), Failure> {
-    let (began, within) = (clock::now(), args.wait.within);
+    let began = clock::now();
+    let within = args.wait.within;
     let (mut result, text) = if args.safe {
         await_condition(session, &SAFE, began, within)?;
         (
@@ -77,7 +78,9 @@ fn await_condition(
         why: format!("{}{when}. {}", condition.failure, reasons.join(" ")),
         result: Box::new(json!({"reasons": reasons})),
     };
-    let (mut answered, mut last, mut printed) = (clock::now(), None, BTreeSet::new());
+    let mut answered = clock::now();
+    let mut last = None;
+    let mut printed = BTreeSet::new();
     loop {
         let (cluster, verdict) = match session.get("/cluster/checks") {
             Ok(answer) => {

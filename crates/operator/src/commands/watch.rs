@@ -37,7 +37,8 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
         }
         pause(RETURN_POLL);
     };
-    let (problems, notes) = (status::problems(&cluster), status::notes(&cluster));
+    let problems = status::problems(&cluster);
+    let notes = status::notes(&cluster);
     answer["hit_rate"] = json!(status::hit_rate(&cluster));
     answer["pending_deletes"] = json!(status::pending_deletes(&cluster));
     answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));
@@ -61,12 +62,19 @@ pub(super) fn top(session: &Session, args: &args::Top) -> Result<(), Failure> {
         session.result(&answer, &top::text(&cluster, rows.unwrap_or(ROWS_ONCE), WIDTH));
         return Ok(());
     }
-    let (answers, keys) = (ask_repeatedly(session.clone()), Keys::open());
-    let (mut answered_at, mut failure, mut shown) = (clock::now(), None, String::new());
+    let answers = ask_repeatedly(session.clone());
+    let keys = Keys::open();
+    let mut answered_at = clock::now();
+    let mut failure = None;
+    let mut shown = String::new();
     loop {
         for answer in answers.try_iter() {
             match answer {
-                Ok(new) => (cluster, answered_at, failure) = (new, clock::now(), None),
+                Ok(new) => {
+                    cluster = new;
+                    answered_at = clock::now();
+                    failure = None;
+                }
                 Err(why) => failure = Some(why.to_string()),
             }
         }

@@ -66,33 +66,39 @@ impl Held {
     /// Servers that are down or being refilled count like the mean of the others. `None` if there are no others.
     #[expect(clippy::cast_possible_truncation, reason = "an estimate")]
     pub(super) fn of(cluster: &Overview) -> Option<Self> {
-        let (pool, change) = (cluster.pools.first()?, cluster.change());
+        let pool = cluster.pools.first()?;
+        let change = cluster.change();
         // Until a resize has ended, the former servers have all keys.
         let resize = change.pools.get(&pool.name);
-        let holds_keys =
-            |server: &&Server| resize.is_none_or(|it| it.old.iter().any(|old| old.name == server.name));
+        let holds_keys = |server: &&Server| {
+            resize.is_none_or(|resize| resize.old.iter().any(|old| old.name == server.name))
+        };
         let servers = Vec::from_iter(pool.servers.iter().filter(holds_keys));
         let filling = change.copies.get(&pool.name).map(|replicas| &replicas.filling);
         let whole = servers
             .iter()
-            .filter(|it| filling.is_none_or(|filling| !filling.contains(&it.name)));
-        let whole = Vec::from_iter(whole.filter_map(|it| Some((it.items?, it.bytes?, it.limit_bytes?))));
+            .filter(|server| filling.is_none_or(|filling| !filling.contains(&server.name)));
+        let whole = Vec::from_iter(
+            whole.filter_map(|server| Some((server.items?, server.bytes?, server.limit_bytes?))),
+        );
         let full = whole
             .iter()
             .map(|(_, used, limit)| *used as f64 / (*limit).max(1) as f64)
             .reduce(f64::max)?;
         let scale = servers.len() as f64 / whole.len() as f64 / pool.copies.clamp(1, servers.len()) as f64;
         let once = |of: fn(&(u64, u64, u64)) -> u64| {
-            (whole.iter().map(|it| of(it) as f64).sum::<f64>() * scale).round() as u64
+            (whole.iter().map(|usage| of(usage) as f64).sum::<f64>() * scale).round() as u64
         };
-        let unreplicated =
-            (pool.copies.min(servers.len()) < 2 && whole.len() == servers.len()).then(|| once(|it| it.2));
+        let unreplicated = (pool.copies.min(servers.len()) < 2 && whole.len() == servers.len())
+            .then(|| once(|usage| usage.2));
         Some(Self {
-            items: once(|it| it.0),
+            items: once(|usage| usage.0),
             is_lower_limit: pool.copies.min(servers.len()) > 1
-                && servers.iter().any(|it| it.evictions > Some(0)),
-            bytes: once(|it| it.1),
-            usable_bytes: Capacity::of(pool).map(|it| it.usable_bytes).or(unreplicated),
+                && servers.iter().any(|server| server.evictions > Some(0)),
+            bytes: once(|usage| usage.1),
+            usable_bytes: Capacity::of(pool)
+                .map(|capacity| capacity.usable_bytes)
+                .or(unreplicated),
             full,
         })
     }
@@ -115,7 +121,7 @@ fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
         servers[place]
             .more
             .get("weight")
-            .and_then(|it| it.as_f64())
+            .and_then(|weight| weight.as_f64())
             .unwrap_or(1.0)
     };
     let mut zones = BTreeMap::<_, Vec<usize>>::new();
@@ -133,23 +139,24 @@ fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
     let mut groups = Vec::from_iter(groups.into_iter().map(weighted));
     // The heaviest group comes first, because the others share what it cannot take.
     groups.sort_by(|a, b| b.0.total_cmp(&a.0));
-    let (mut replicas_left, mut weight_left) =
-        (replicas as f64, groups.iter().map(|group| group.0).sum::<f64>());
+    let mut replicas_left = replicas as f64;
+    let mut weight_left = groups.iter().map(|group| group.0).sum::<f64>();
     let mut shares = vec![1.0; servers.len()];
     for (of_group, group) in groups {
         let share = (replicas_left * of_group / weight_left).min(1.0);
         for place in group {
             shares[place] = share * weight(place) / of_group;
         }
-        (replicas_left, weight_left) = (replicas_left - share, weight_left - of_group);
+        replicas_left -= share;
+        weight_left -= of_group;
     }
     shares
 }
 
 /// The end of the pool's line on the screen.
 pub(super) fn summary(pool: &Pool) -> String {
-    Capacity::of(pool).map_or_else(String::new, |it| {
-        format!(", usable capacity {}", bytes(it.usable_bytes))
+    Capacity::of(pool).map_or_else(String::new, |capacity| {
+        format!(", usable capacity {}", bytes(capacity.usable_bytes))
     })
 }
 

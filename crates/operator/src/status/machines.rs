@@ -43,17 +43,23 @@ pub(super) struct Machine {
 pub(super) fn machines(cluster: &Overview) -> Option<Vec<Machine>> {
     own(cluster)?;
     let change = cluster.change();
-    let mut routers = Vec::from_iter(cluster.routers.iter().filter(|it| !cluster.is_restarted(it)));
+    let mut routers = Vec::from_iter(
+        cluster
+            .routers
+            .iter()
+            .filter(|router| !cluster.is_restarted(router)),
+    );
     let mut machines = Vec::new();
     for pool in &cluster.pools {
         for server in &pool.servers {
-            let runs_it = |router: &&Router| match router.report.as_ref().and_then(|it| it.member.as_ref()) {
-                Some(member) => member
-                    .server
-                    .as_ref()
-                    .is_some_and(|own| own.address == server.address),
-                None => share_machine(router, server),
-            };
+            let runs_it =
+                |router: &&Router| match router.report.as_ref().and_then(|report| report.member.as_ref()) {
+                    Some(member) => member
+                        .server
+                        .as_ref()
+                        .is_some_and(|own| own.address == server.address),
+                    None => share_machine(router, server),
+                };
             let router = routers
                 .iter()
                 .position(runs_it)
@@ -76,35 +82,33 @@ fn machine(
     router: Option<&Router>,
     placed: Option<(&Pool, &Server)>,
 ) -> Machine {
-    let (report, server) = (
-        router.and_then(|it| it.report.as_ref()),
-        placed.map(|(_, server)| server),
-    );
+    let report = router.and_then(|router| router.report.as_ref());
+    let server = placed.map(|(_, server)| server);
     let name = report
-        .and_then(|it| it.member.as_ref())
+        .and_then(|report| report.member.as_ref())
         .map(|member| member.name.as_str());
     let name = name
-        .or(server.map(|it| &*it.name))
-        .or(router.map(|it| without_port(&it.name)));
+        .or(server.map(|server| &*server.name))
+        .or(router.map(|router| without_port(&router.name)));
     let name = name.unwrap_or_default();
     let in_sync = placed.map(|(pool, server)| is_in_sync(cluster, pool, server));
     Machine {
         name: name.to_owned(),
         state: state(cluster, change, router, placed),
         is_coordinator: coordinator(cluster)
-            .is_some_and(|it| without_port(&it.name).eq_ignore_ascii_case(name)),
+            .is_some_and(|coordinator| without_port(&coordinator.name).eq_ignore_ascii_case(name)),
         in_sync: in_sync.filter(|in_sync| !in_sync || !lacks_coordinator(cluster)),
-        address: server.map(|it| it.address.clone()),
-        clients: report.map(|it| it.clients),
+        address: server.map(|server| server.address.clone()),
+        clients: report.map(|report| report.clients),
         hit_rate: hit_rate_at(report.into_iter()),
-        gets_per_second: report.map(|it| it.hits_per_second + it.misses_per_second),
-        requests_per_second: report.map(|it| it.requests_per_second),
-        uptime_seconds: report.map(|it| it.uptime_seconds),
-        items: server.and_then(|it| it.items),
-        bytes: server.and_then(|it| it.bytes),
-        limit_bytes: server.and_then(|it| it.limit_bytes),
-        evictions: server.and_then(|it| it.evictions),
-        latency_seconds: server.and_then(|it| it.latency_seconds),
+        gets_per_second: report.map(|report| report.hits_per_second + report.misses_per_second),
+        requests_per_second: report.map(|report| report.requests_per_second),
+        uptime_seconds: report.map(|report| report.uptime_seconds),
+        items: server.and_then(|server| server.items),
+        bytes: server.and_then(|server| server.bytes),
+        limit_bytes: server.and_then(|server| server.limit_bytes),
+        evictions: server.and_then(|server| server.evictions),
+        latency_seconds: server.and_then(|server| server.latency_seconds),
     }
 }
 
@@ -118,7 +122,7 @@ fn state(
     router: Option<&Router>,
     placed: Option<(&Pool, &Server)>,
 ) -> &'static str {
-    let report = router.and_then(|it| it.report.as_ref());
+    let report = router.and_then(|router| router.report.as_ref());
     let server_answers = placed.is_some_and(|(_, server)| server.error.is_none());
     // A member that is cut off cannot tell a dead machine from a healthy one.
     let mut reports = cluster.reports();
@@ -126,19 +130,24 @@ fn state(
         .next()
         .is_some_and(|(_, own)| own.unready_code == Some(Unready::InMinority));
     let Some(report) = report else {
-        return match router.map(|it| it.contact) {
+        return match router.map(|router| router.contact) {
             Some(Contact::Private) => "unknown",
             _ if server_answers || is_isolated => "UNREACHABLE",
             _ => "DOWN",
         };
     };
-    let Some((pool, server)) = placed.filter(|_| report.unready.is_none()) else {
-        return if report.unready.is_some() { "UNREADY" } else { "up" };
+    if report.unready.is_some() {
+        return "UNREADY";
+    }
+    let Some((pool, server)) = placed else {
+        return "up";
     };
     let resize = change.pools.get(&pool.name);
     match server_state::state(cluster, change, pool, server) {
         "DOWN" => "UNREACHABLE",
-        "up" | "filling" if resize.is_some_and(|it| it.old.iter().all(|old| old.name != server.name)) => {
+        "up" | "filling"
+            if resize.is_some_and(|resize| resize.old.iter().all(|old| old.name != server.name)) =>
+        {
             "joining"
         }
         state => state,
@@ -148,7 +157,7 @@ fn state(
 /// The width of the table. Long names make it wider than a screen, because people copy them.
 pub(super) fn room(machines: &[Machine]) -> usize {
     let widths = machines.iter().map(row).fold(
-        HEADINGS.map(|it| it.trim_start_matches('>').len()),
+        HEADINGS.map(|heading| heading.trim_start_matches('>').len()),
         |widths, row| std::array::from_fn(|column| widths[column].max(row[column].chars().count())),
     );
     WIDTH.max(widths.iter().sum::<usize>() + HEADINGS.len() - 1)

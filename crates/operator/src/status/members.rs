@@ -63,10 +63,10 @@ pub(crate) fn share_machine(router: &Router, server: &Server) -> bool {
 pub(super) fn problems(cluster: &Overview) -> Vec<Problem> {
     let own = members(cluster).flat_map(|member| member.problems.iter().cloned());
     let mut found = Vec::new();
-    for it in own.chain(member::Problem::of_copies(members(cluster))) {
-        let it = problem(it.code.name(), &it.what, &it.cure);
-        if !found.contains(&it) {
-            found.push(it);
+    for reported in own.chain(member::Problem::of_copies(members(cluster))) {
+        let problem = problem(reported.code.name(), &reported.what, &reported.cure);
+        if !found.contains(&problem) {
+            found.push(problem);
         }
     }
     if found.is_empty() && is_waiting(cluster) {
@@ -87,8 +87,11 @@ fn port(address: &str) -> &str {
 /// The servers of the machines that are down: neither they nor their routers answer.
 fn down(cluster: &Overview) -> impl Iterator<Item = &Server> {
     let servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
-    servers.filter(|it| {
-        own(cluster).is_some() && it.error.is_some() && !it.leaves && member_of(cluster, it).is_none()
+    servers.filter(|server| {
+        own(cluster).is_some()
+            && server.error.is_some()
+            && !server.leaves
+            && member_of(cluster, server).is_none()
     })
 }
 
@@ -107,11 +110,12 @@ pub(super) fn lacks_coordinator(cluster: &Overview) -> bool {
         .reports()
         .map(|(_, report)| report.change.cluster.as_ref());
     own(cluster).is_some()
-        && known.all(|it| it.is_some_and(|it| it.trouble_code == Some(Trouble::Coordinator)))
+        && known.all(|role| role.is_some_and(|role| role.trouble_code == Some(Trouble::Coordinator)))
 }
 
 fn has_role(cluster: &Overview, server: &Server) -> bool {
-    let coordinator = super::overview::coordinator(cluster).and_then(|it| it.address.as_deref());
+    let coordinator =
+        super::overview::coordinator(cluster).and_then(|coordinator| coordinator.address.as_deref());
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     coordinator.is_some_and(|admin| host(admin) == host(&server.address))
 }
@@ -123,7 +127,7 @@ pub(super) fn is_coordinator_down(cluster: &Overview) -> bool {
 
 /// What it means that the machine of `server` is down, as a further sentence of that problem.
 pub(super) fn consequences(cluster: &Overview, server: &Server) -> Option<String> {
-    down(cluster).find(|it| it.address == server.address)?;
+    down(cluster).find(|other| other.address == server.address)?;
     let keys = match cluster
         .pools
         .iter()
@@ -155,8 +159,8 @@ fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
         false => "run",
     };
     // The removal of one machine would wait for the others that are down.
-    let others = down(cluster).filter(|it| it.name != server.name);
-    let others = String::from_iter(others.map(|it| format!(" {}", it.name)));
+    let others = down(cluster).filter(|other| other.name != server.name);
+    let others = String::from_iter(others.map(|other| format!(" {}", other.name)));
     format!(
         "Start the machine {name}, which takes its place again by itself, and restart no other one meanwhile. If it is gone for good, {first} `hearth remove {name}{others}`.",
         name = server.name
@@ -222,7 +226,7 @@ pub(super) fn notes(cluster: &Overview) -> Vec<String> {
     }));
     for member in members(cluster).filter(|member| member.problems.is_empty()) {
         let servers = || cluster.pools.iter().flat_map(|pool| &pool.servers);
-        if (member.server.as_ref()).is_some_and(|own| servers().all(|it| it.address != own.address)) {
+        if (member.server.as_ref()).is_some_and(|own| servers().all(|server| server.address != own.address)) {
             let name = &member.name;
             notes.push(format!(
                 "The server of {name} is not in the pool, so you may switch that machine off. `hearth add {name}` adds it again."

@@ -79,19 +79,22 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     let mut out = match (&machines, &change.cluster) {
         (Some(machines), known) => {
             let name = known.as_ref().map(|known| format!("{}, ", known.name));
-            let role = machines.iter().find(|it| it.is_coordinator && machines.len() > 1);
-            let role = role.map(|it| format!(", coordinator on {}", it.name));
-            let (name, role) = (name.unwrap_or_default(), role.unwrap_or_default());
+            let role = machines
+                .iter()
+                .find(|machine| machine.is_coordinator && machines.len() > 1);
+            let role = role.map(|machine| format!(", coordinator on {}", machine.name));
+            let name = name.unwrap_or_default();
+            let role = role.unwrap_or_default();
             paragraph(
                 "Cluster   ",
                 &format!("{name}{}{role}", several(machines.len(), "machine")),
             )
         }
         (None, Some(known)) => {
-            let role = overview::coordinator(cluster).filter(|_| routers.len() > 1);
-            let role = role
-                .map(|it| format!(", coordinator on {}", it.name))
-                .unwrap_or_default();
+            let role = match overview::coordinator(cluster) {
+                Some(coordinator) if routers.len() > 1 => format!(", coordinator on {}", coordinator.name),
+                _ => String::new(),
+            };
             let routers = several(routers.len(), "router");
             paragraph("Cluster   ", &format!("{}, {routers}{role}", known.name))
         }
@@ -292,7 +295,12 @@ fn router_row(router: &Router) -> [String; 7] {
         state.to_owned(),
         // Each member is a zone of its own, unless it has another.
         cell(|report| {
-            let is_own = |zone: &String| report.member.iter().any(|it| it.name.eq_ignore_ascii_case(zone));
+            let is_own = |zone: &String| {
+                report
+                    .member
+                    .iter()
+                    .any(|member| member.name.eq_ignore_ascii_case(zone))
+            };
             report.zone.clone().filter(|zone| !is_own(zone))
         }),
         cell(|report| Some(count(report.clients))),

@@ -35,7 +35,9 @@ pub(super) fn period(cluster: &Overview) -> String {
 
 /// The sentence about the main reason for the misses of all clients. `None` without misses.
 pub(crate) fn why_reads_miss(cluster: &Overview) -> Option<String> {
-    let (mut misses, mut causes, mut gets) = (ByReason::default(), Causes::new(), 0.0);
+    let mut misses = ByReason::default();
+    let mut causes = Causes::new();
+    let mut gets = 0.0;
     for (_, report) in cluster.reports() {
         misses += report.miss_reasons;
         add_causes(&mut causes, &report.miss_causes, 1.0);
@@ -55,7 +57,7 @@ pub(super) fn coordinator(cluster: &Overview) -> Option<&Coordinator> {
         .filter_map(|(_, report)| report.change.cluster.as_ref());
     known
         .filter_map(|known| known.coordinator.as_ref())
-        .max_by_key(|it| it.term)
+        .max_by_key(|coordinator| coordinator.term)
 }
 
 /// The fix for a router whose coordinator is another router, and does not answer it. A coordinator that has answered
@@ -66,15 +68,17 @@ pub(crate) fn way_to_coordinator(cluster: &Overview, report: &Report) -> Option<
         .cluster
         .as_ref()?
         .way_without_coordinating_router()?;
-    let has_role = |it: &&Coordinator| {
+    let has_role = |coordinator: &&Coordinator| {
         let mut known = (cluster.reports()).filter_map(|(_, report)| report.change.cluster.as_ref());
-        known.any(|known| known.coordinating_router.is_none() && known.coordinator.as_ref() == Some(it))
+        known.any(|known| {
+            known.coordinating_router.is_none() && known.coordinator.as_ref() == Some(coordinator)
+        })
     };
     let running = coordinator(cluster).filter(has_role);
-    Some(running.map_or(way, |it| {
+    Some(running.map_or(way, |coordinator| {
         format!(
             "The coordinator {} is running. If it has just taken over or started, wait a few seconds. Otherwise repair the network between the two routers.",
-            it.name
+            coordinator.name
         )
     }))
 }

@@ -20,7 +20,9 @@ const NO_REFILL: &str = "No refill runs without a coordinator, so fix that first
 
 /// The problems of the cluster. A change that runs is none.
 pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
-    let (mut found, mut silent, change) = (members::problems(cluster), BTreeSet::new(), cluster.change());
+    let mut found = members::problems(cluster);
+    let mut silent = BTreeSet::new();
+    let change = cluster.change();
     if members::is_waiting(cluster) {
         return found;
     }
@@ -48,10 +50,11 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
                 found.push(problem("restart_unnoticed", &what, cure));
             }
             // In the last phase, the items of a leaving server are copied.
-            let error = server
-                .error
-                .as_ref()
-                .filter(|_| !server.leaves || change.phase != Phase::Settle);
+            let error = if !server.leaves || change.phase != Phase::Settle {
+                server.error.as_ref()
+            } else {
+                None
+            };
             if let Some(why) = error {
                 has_silent = true;
                 silent.insert(server.name.as_str());
@@ -68,7 +71,8 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             .get(&pool.name)
             .filter(|replicas| replicas.full < possible.unwrap_or(replicas.wanted));
         if let Some(replicas) = replicas
-            .filter(|_| (change.phase == Phase::Steady || has_silent) && !members::is_one_down(cluster))
+            && (change.phase == Phase::Steady || has_silent)
+            && !members::is_one_down(cluster)
         {
             let cure = match replicas.filling.join(", ") {
                 _ if pool.servers.len() < replicas.wanted && possible.is_none() => "The pool has fewer servers than replicas: run `hearth add`.".to_owned(),
@@ -94,7 +98,8 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
         .iter()
         .filter(|router| !cluster.is_restarted(router) && !members::is_down(cluster, router))
     {
-        let (name, why) = (&router.name, router.error.as_deref().unwrap_or_default());
+        let name = &router.name;
+        let why = router.error.as_deref().unwrap_or_default();
         let of_contact = match router.contact {
             Contact::Lost => Some(problem(
                 "router_lost",
@@ -110,9 +115,9 @@ pub(crate) fn problems(cluster: &Overview) -> Vec<Problem> {
             )),
             _ => None,
         };
-        found.extend(of_contact.map(|it| Problem {
-            cure: members::cure_of_router(cluster, router).unwrap_or(it.cure),
-            ..it
+        found.extend(of_contact.map(|problem| Problem {
+            cure: members::cure_of_router(cluster, router).unwrap_or(problem.cure),
+            ..problem
         }));
     }
     let mut seen_by: BTreeMap<Problem, BTreeSet<&str>> = BTreeMap::new();
@@ -262,7 +267,9 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
     for pool in &cluster.pools {
         for server in &pool.servers {
             if let Some((usual, own)) = slow::usual_latency(pool, server).zip(server.latency_seconds) {
-                let (name, usual, own) = (&server.name, millis(usual), millis(own));
+                let name = &server.name;
+                let usual = millis(usual);
+                let own = millis(own);
                 notes.insert(format!(
                     "The server {name} is slow: it answers in {own}, and the others in {usual}. Check its machine and its network."
                 ));
@@ -291,12 +298,10 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
         if log.is_some_and(|log| log.gaps > 0) {
             notes.insert("A router has missed changes of the database since its start. It has then deleted all keys with a rule, unless missed_changes is \"report\".".to_owned());
         }
-        for pool in change
-            .unlike_configuration
-            .iter()
-            .filter(|_| change.cluster.is_none())
-        {
-            notes.insert(format!("The configuration has other servers for pool {pool}. The router returns to them when you edit that list, or on POST /reload."));
+        if change.cluster.is_none() {
+            for pool in &change.unlike_configuration {
+                notes.insert(format!("The configuration has other servers for pool {pool}. The router returns to them when you edit that list, or on POST /reload."));
+            }
         }
         let unkept = report.unkept_promises.iter().flatten();
         notes.extend(unkept.map(|unkept| sentence(&unkept.to_string())));

@@ -157,7 +157,10 @@ fn resize(cluster: &Overview) -> Option<String> {
     let in_force = replicas(cluster, cluster.pools.first()?)
         .next()
         .map_or(1, |replicas| replicas.wanted);
-    let routers = cluster.routers.iter().filter(|it| !cluster.is_restarted(it));
+    let routers = cluster
+        .routers
+        .iter()
+        .filter(|router| !cluster.is_restarted(router));
     let have_all_answered = members(cluster).count() == routers.count();
     match asked[..] {
         [asked] if asked != in_force && have_all_answered => Some(format!(
@@ -192,7 +195,9 @@ fn lacks_items(cluster: &Overview, pool: &Pool, server: &Server) -> bool {
         .flat_map(|(_, report)| &report.invalidations.servers);
     server.restart_unnoticed
         || replicas(cluster, pool).any(|replicas| replicas.filling.contains(&server.name))
-        || backlogs.any(|it| it.server == server.name && (it.closed || it.pending > 0) && !it.stuck)
+        || backlogs.any(|backlog| {
+            backlog.server == server.name && (backlog.closed || backlog.pending > 0) && !backlog.stuck
+        })
 }
 
 /// Whether the server answers, and no router knows of a replica that it lacks. Evictions do not count.
@@ -204,7 +209,12 @@ pub(super) fn is_in_sync(cluster: &Overview, pool: &Pool, server: &Server) -> bo
 fn refill(cluster: &Overview, pool: &Pool) -> Option<String> {
     let (usable, others): (Vec<_>, Vec<_>) =
         pool.servers.iter().partition(|server| is_usable(cluster, server));
-    let filling = Vec::from_iter(usable.iter().copied().filter(|it| lacks_items(cluster, pool, it)));
+    let filling = Vec::from_iter(
+        usable
+            .iter()
+            .copied()
+            .filter(|server| lacks_items(cluster, pool, server)),
+    );
     if !filling.is_empty() {
         let sources = match others.is_empty() {
             true => String::new(),
@@ -236,7 +246,8 @@ fn names(servers: &[&Server]) -> String {
 }
 
 fn endless_refill(cluster: &Overview, pool: &Pool) -> Option<String> {
-    let mut causes = replicas(cluster, pool).flat_map(|it| it.refusing.iter().chain(&it.unlisted));
+    let mut causes =
+        replicas(cluster, pool).flat_map(|replicas| replicas.refusing.iter().chain(&replicas.unlisted));
     Some(format!(
         "The replicas of pool {} cannot get in sync, because {} does not list its keys or take replicas. `hearth status` has the fix.",
         pool.name,
@@ -248,7 +259,8 @@ fn endless_refill(cluster: &Overview, pool: &Pool) -> Option<String> {
 fn own_pools(cluster: &Overview) -> impl Iterator<Item = &Pool> {
     cluster.pools.iter().filter(|pool| {
         !cluster.reports().any(|(_, report)| {
-            report.distant_pools.contains(&pool.name) || report.regions.iter().any(|it| it.pool == pool.name)
+            report.distant_pools.contains(&pool.name)
+                || report.regions.iter().any(|region| region.pool == pool.name)
         })
     })
 }
@@ -257,7 +269,8 @@ fn own_pools(cluster: &Overview) -> impl Iterator<Item = &Pool> {
 fn lasting_risks(cluster: &Overview) -> Vec<String> {
     let mut risks = Vec::new();
     for pool in own_pools(cluster) {
-        let (name, servers) = (&pool.name, pool.servers.len());
+        let name = &pool.name;
+        let servers = pool.servers.len();
         if servers < 2 {
             risks.push(format!(
                 "Pool {name} has {}, so its keys have no second replica. Add a machine.",
@@ -296,16 +309,18 @@ fn machine_with_all_replicas(pool: &Pool) -> Option<&str> {
         let is_trial = server
             .address
             .parse::<SocketAddr>()
-            .is_ok_and(|it| it.ip().is_loopback());
-        if let Some((host, _port)) = server.address.rsplit_once(':').filter(|_| !is_trial) {
+            .is_ok_and(|address| address.ip().is_loopback());
+        if let Some((host, _port)) = server.address.rsplit_once(':')
+            && !is_trial
+        {
             by_host.entry(host).or_default().push(server);
         }
     }
     let has_all = |servers: &[&Server]| {
         let zone = &servers[0].zone;
         let is_one_of_several_zones = zone.is_some()
-            && servers.iter().all(|it| it.zone == *zone)
-            && pool.servers.iter().any(|it| it.zone != *zone);
+            && servers.iter().all(|server| server.zone == *zone)
+            && pool.servers.iter().any(|server| server.zone != *zone);
         servers.len() >= pool.copies.min(pool.servers.len()) && !is_one_of_several_zones
     };
     let mut hosts = by_host.into_iter().filter(|(host, _)| *host != "localhost");

@@ -27,7 +27,8 @@ pub(super) fn summaries(cluster: &Overview) -> impl Iterator<Item = String> {
     let mut pools = BTreeMap::<&str, (u64, f64)>::new();
     for region in cluster.reports().flat_map(|(_, report)| &report.regions) {
         let (pending, behind) = pools.entry(&region.pool).or_default();
-        (*pending, *behind) = (*pending + region.pending, behind.max(region.behind_seconds));
+        *pending += region.pending;
+        *behind = behind.max(region.behind_seconds);
     }
     let is_silent = |router: &&Router| router.report.is_none() && !cluster.is_restarted(router);
     let unknown = match cluster.routers.iter().filter(is_silent).count() {
@@ -43,7 +44,8 @@ pub(super) fn summaries(cluster: &Overview) -> impl Iterator<Item = String> {
 }
 
 pub(super) fn problems(region: &Region) -> Vec<Problem> {
-    let (pool, mut found) = (&region.pool, Vec::new());
+    let pool = &region.pool;
+    let mut found = Vec::new();
     if let Some(router) = &region.own_router {
         found.push(problem(
             "region_is_own",

@@ -84,11 +84,9 @@ mod tests {
 
     #[test]
     fn only_routers_and_servers_with_an_unusual_version_are_named() {
-        let (new, old, stock) = (
-            ("cache-node", "0.2.0"),
-            ("cache-node", "0.1.0"),
-            ("memcached", "1.6.45"),
-        );
+        let new = ("cache-node", "0.2.0");
+        let old = ("cache-node", "0.1.0");
+        let stock = ("memcached", "1.6.45");
         assert_eq!(summary(&[], &[]), None);
         assert_eq!(
             summary(&["0.2.0"; 2], &[new, stock]).unwrap(),

@@ -73,7 +73,8 @@ impl Guard {
                 return Err(Refusal::ForeignOrigin);
             }
         }
-        let (token, is_trusted) = (self.access.token.as_ref(), self.is_trusted(request));
+        let token = self.access.token.as_ref();
+        let is_trusted = self.is_trusted(request);
         let for_any_host = FOR_ANY_HOST.contains(&request.uri().path());
         // Browsers always send `Host`, so a request without it is not a DNS rebinding attack.
         let is_ours = host.is_none_or(|host| self.is_ours(host));

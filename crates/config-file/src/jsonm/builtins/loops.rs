@@ -53,7 +53,8 @@ fn transform(
 ) -> Expanded {
     let dictionary = take(fields, "dictionary")?;
     let (entries, named) = entries(expander.value(dictionary, scope)?)?;
-    let (key_name, item_name) = (name(fields, "keyName", "key"), name(fields, "itemName", "item"));
+    let key_name = name(fields, "keyName", "key");
+    let item_name = name(fields, "itemName", "item");
     let item_transform = fields
         .shift_remove("itemTransform")
         .or_else(|| fields.shift_remove("itemTranform"));
@@ -121,7 +122,8 @@ fn process(expander: &mut Expander<'_, '_>, fields: &mut Map<String, Value>, sco
 fn foreach(expander: &mut Expander<'_, '_>, fields: &mut Map<String, Value>, scope: &Scope<'_>) -> Expanded {
     let from = take(fields, "from")?;
     let (entries, named) = entries(expander.value(from, scope)?)?;
-    let (key_name, item_name) = (name(fields, "key", "key"), name(fields, "item", "item"));
+    let key_name = name(fields, "key", "key");
+    let item_name = name(fields, "item", "item");
     let top = match fields.shift_remove("top") {
         Some(top) => {
             let top = expander.value(top, scope)?;
@@ -129,10 +131,12 @@ fn foreach(expander: &mut Expander<'_, '_>, fields: &mut Map<String, Value>, sco
         }
         None => usize::MAX,
     };
-    let (wanted, used) = (fields.shift_remove("where"), fields.shift_remove("use"));
+    let wanted = fields.shift_remove("where");
+    let used = fields.shift_remove("use");
     let mut list = Vec::new();
     let mut object = Map::new();
-    let (mut taken, mut lists) = (0, 0);
+    let mut taken = 0;
+    let mut lists = 0;
     for (key, item) in entries {
         if taken >= top {
             break;

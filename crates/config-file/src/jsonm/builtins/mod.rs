@@ -105,7 +105,8 @@ pub(super) const BUILTINS: &[(&str, &[&str], Run)] = &[
         Ok(a.text(0)?.split(delimiter).map(Value::from).collect())
     }),
     ("range", &["from", "to"], |a| {
-        let (from, to) = (a.int(0)?, a.int(1)?);
+        let from = a.int(0)?;
+        let to = a.int(1)?;
         if to.saturating_sub(from) >= RANGE_MAX {
             return Err(format!("more than {RANGE_MAX} values"));
         }
@@ -192,7 +193,10 @@ pub(super) const BUILTINS: &[(&str, &[&str], Run)] = &[
 fn place(at: i64, len: usize) -> Option<usize> {
     let len = i64::try_from(len).ok()?;
     let at = if at < 0 { at + len } else { at };
-    usize::try_from(at).ok().filter(|_| at < len)
+    if at >= len {
+        return None;
+    }
+    usize::try_from(at).ok()
 }
 
 fn size(value: &Value) -> Result<usize, String> {
@@ -245,7 +249,8 @@ fn merge(parts: &[Value]) -> Result<Value, String> {
 
 fn slice(a: &Arguments) -> Result<Value, String> {
     if let Value::Object(fields) = &a.0[0] {
-        let (from, to) = (a.text(1)?, a.text(2)?);
+        let from = a.text(1)?;
+        let to = a.text(2)?;
         let within = fields
             .iter()
             .filter(|(name, _)| (from..=to).contains(&name.as_str()));
@@ -256,7 +261,8 @@ fn slice(a: &Arguments) -> Result<Value, String> {
         ));
     }
     let len = size(&a.0[0])?;
-    let (from, to) = (a.int(1)?.max(0), a.int(2)?);
+    let from = a.int(1)?.max(0);
+    let to = a.int(2)?;
     let from = usize::try_from(from).unwrap_or(len).min(len);
     let to = usize::try_from(to)
         .map_or(0, |last| last.saturating_add(1))
