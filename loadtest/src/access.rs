@@ -118,7 +118,7 @@ impl From<SocketAddr> for Endpoint {
 }
 
 impl Endpoint {
-    /// Connects and logs in. `patience` is the timeout for that, and for each later read and write.
+    /// Connects and logs in. `timeout` applies to that, and to each later read and write.
     pub async fn connect(&self, timeout: Duration) -> io::Result<Connection> {
         let stream = tokio::time::timeout(timeout, self.stream()).await??;
         Ok(Connection::over(stream, timeout))

@@ -243,7 +243,9 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
     } else if args[1] == "version" {
         args[1] = "--version".into();
     }
-    let addition = additions.iter().find(|it| args[1] == it.command.get_name());
+    let addition = additions
+        .iter()
+        .find(|addition| args[1] == addition.command.get_name());
     // Keys, prefixes and the options of other programs must reach their commands exactly as they were typed.
     let is_literal = addition.is_some() || args[1].to_str().is_some_and(is_for_operators);
     let (args, notes) = match is_literal {
@@ -257,7 +259,9 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
     // clap prints its own message and exits with 2 for a bad command line, or with 0 for `--help`.
     let typed = args.get(1).cloned().unwrap_or_default();
     let matches = cli.try_get_matches_from_mut(args);
-    if let (Some(addition), Ok(Some((_, given)))) = (addition, matches.as_ref().map(|it| it.subcommand())) {
+    if let (Some(addition), Ok(Some((_, given)))) =
+        (addition, matches.as_ref().map(|matches| matches.subcommand()))
+    {
         process::end_with_owner();
         return (addition.run)(given);
     }

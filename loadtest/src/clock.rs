@@ -27,7 +27,9 @@ pub fn unix_now() -> Duration {
 pub fn utc_text(unix_seconds: u64) -> String {
     let (year, month, day) = civil_from_days(unix_seconds / 86_400);
     let second_of_day = unix_seconds % 86_400;
-    let (hour, minute, second) = (second_of_day / 3_600, second_of_day / 60 % 60, second_of_day % 60);
+    let hour = second_of_day / 3_600;
+    let minute = second_of_day / 60 % 60;
+    let second = second_of_day % 60;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 

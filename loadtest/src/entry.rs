@@ -64,7 +64,8 @@ fn translate(args: Vec<OsString>, variable: impl Fn(&str) -> Option<String>) -> 
     while let [first, rest @ ..] = words
         && ENTRY_SCRIPTS.contains(&file_name(first))
     {
-        (words, has_script) = (rest, true);
+        words = rest;
+        has_script = true;
     }
     let server_flags = match words {
         [] if has_script => words,

@@ -114,7 +114,8 @@ impl Live {
     /// An address cannot be bound.
     pub async fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
         let page = self.page.clone().unwrap_or_default();
-        let (for_page, for_metrics) = (Arc::clone(&page), Arc::clone(&page));
+        let for_page = Arc::clone(&page);
+        let for_metrics = Arc::clone(&page);
         let app = Router::new()
             .route(
                 "/",

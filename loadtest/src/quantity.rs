@@ -53,7 +53,8 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
 }
 
 fn sum_of_times(mut text: &str) -> Option<Duration> {
-    let (mut sum, mut last_unit) = (Duration::ZERO, Duration::MAX);
+    let mut sum = Duration::ZERO;
+    let mut last_unit = Duration::MAX;
     loop {
         let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
         text = rest.trim_start_matches(char::is_alphabetic);
@@ -90,9 +91,8 @@ pub(crate) fn bytes(text: &str) -> Option<f64> {
 pub(crate) fn of_metric(text: &str) -> Option<f64> {
     match text.strip_suffix("pp").or(text.strip_suffix('%')) {
         Some(percent) => Some(share(percent)? * 0.01),
-        None => number(text)
-            .filter(|_| !text.ends_with('m'))
-            .or_else(|| seconds(text).ok()),
+        None if text.ends_with('m') => seconds(text).ok(),
+        None => number(text).or_else(|| seconds(text).ok()),
     }
 }
 

@@ -116,7 +116,8 @@ impl<R: BufRead> FromUtf16<R> {
         if !is_last && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {
             self.high = units.pop();
         }
-        (self.out, self.given) = (String::from_utf16_lossy(&units).into_bytes(), 0);
+        self.out = String::from_utf16_lossy(&units).into_bytes();
+        self.given = 0;
         Ok(())
     }
 }

@@ -81,14 +81,17 @@ impl Cluster {
         let ours = nodes.filter(|node| !matches!(node.body, Body::Elsewhere | Body::Gone));
         let addresses: Vec<String> = ours.map(|node| format!("\"{}\"", node.front())).collect();
         let admins = self.routers.iter().filter_map(|router| router.admin);
-        for admin in admins.filter(|_| !addresses.is_empty()) {
-            let (admin, token) = (admin.to_string(), self.admin_token.as_ref());
-            // In this order, a change that is over cannot be one that has yet to begin.
-            let topology = http::request("GET", &admin, "/topology", "", token).await?;
-            let change = http::request("GET", &admin, "/change", "", token).await?;
-            let change: serde_json::Value = serde_json::from_str(&change).unwrap_or_default();
-            if change["phase"] != "steady" || addresses.iter().any(|address| topology.contains(address)) {
-                return Ok(true);
+        if !addresses.is_empty() {
+            for admin in admins {
+                let admin = admin.to_string();
+                let token = self.admin_token.as_ref();
+                // In this order, a change that is over cannot be one that has yet to begin.
+                let topology = http::request("GET", &admin, "/topology", "", token).await?;
+                let change = http::request("GET", &admin, "/change", "", token).await?;
+                let change: serde_json::Value = serde_json::from_str(&change).unwrap_or_default();
+                if change["phase"] != "steady" || addresses.iter().any(|address| topology.contains(address)) {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
@@ -131,7 +134,8 @@ impl Cluster {
 
     /// Restarts a stopped node at its old address, either empty or with its saved memory file.
     pub async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), ClusterError> {
-        let (name, address) = (self.nodes[number].name.clone(), self.nodes[number].address);
+        let name = self.nodes[number].name.clone();
+        let address = self.nodes[number].address;
         if memory == Memory::Cold {
             // The directory may not exist, because a killed node saves no memory file.
             let _ = std::fs::remove_dir_all(self.memory_directory(&name));
@@ -180,7 +184,8 @@ impl Cluster {
         act: impl AsyncFn(&mut Connection, T) -> std::io::Result<()>,
     ) -> Result<(), ClusterError> {
         let acts = nodes.into_iter().map(|(number, argument)| {
-            let (node, act) = (&self.nodes[number], &act);
+            let node = &self.nodes[number];
+            let act = &act;
             async move {
                 let done =
                     async { act(&mut self.endpoint(node.address).connect(TIMEOUT).await?, argument).await };

@@ -70,7 +70,9 @@ impl Members {
             write!(file, "{:032x}", rand::random::<u128>())?;
             // The listeners exist together, so their ports differ.
             let [a, b, c] = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-            let (a, b, c) = (a?, b?, c?);
+            let a = a?;
+            let b = b?;
+            let c = c?;
             Ok([
                 a.local_addr()?.port(),
                 b.local_addr()?.port(),
@@ -96,10 +98,8 @@ impl Members {
     }
 
     async fn ask(&self, number: usize, method: &str, path: &str) -> Result<String, ClusterError> {
-        let (admin, body) = (
-            self.at(number, self.admin_port).to_string(),
-            if method == "GET" { "" } else { "{}" },
-        );
+        let admin = self.at(number, self.admin_port).to_string();
+        let body = if method == "GET" { "" } else { "{}" };
         Ok(http::request(method, &admin, path, body, Some(&self.token)).await?)
     }
 
@@ -174,10 +174,8 @@ impl Cluster {
     ) -> Result<(SocketAddr, Body), ClusterError> {
         let known = self.nodes.iter().position(|node| node.name == name);
         let number = known.unwrap_or(self.nodes.len());
-        let (admin, server) = (
-            members.at(number, members.admin_port),
-            members.at(number, members.server_port),
-        );
+        let admin = members.at(number, members.admin_port);
+        let server = members.at(number, members.server_port);
         let (Nodes::Started(founders), Some(RouterSpec::Started(routers))) =
             (&self.spec.nodes, &self.spec.router)
         else {
@@ -219,7 +217,8 @@ impl Cluster {
 
     /// Waits until new members have joined by themselves, and begins to remove those that the fleet lacks.
     pub(super) async fn set_members(&self, members: &Members, fleet: &Fleet) -> Result<(), ClusterError> {
-        let (asked, log) = (self.staying(fleet), self.logs.join("remove.log"));
+        let asked = self.staying(fleet);
+        let log = self.logs.join("remove.log");
         let wanted = Vec::from_iter(
             fleet
                 .members()

@@ -26,7 +26,9 @@ pub(super) fn of_server(spec: &ClusterSpec, jitter: Option<f64>) -> Vec<String> 
     let mebibytes = node.memory.0.div_ceil(1 << 20).max(1);
     let mut args = vec![format!("-m{mebibytes}"), format!("-t{}", node.threads)];
     // Other programs have no jitter, so the client adds it for them.
-    if let Some(jitter) = jitter.filter(|_| node.program.is_none()) {
+    if let Some(jitter) = jitter
+        && node.program.is_none()
+    {
         args.push(format!("--ttl-jitter={:.1}%", jitter * 100.0));
         // A scenario's `jitter` makes TTLs both shorter and longer, but by default a node only shortens them.
         args.push("--ttl-jitter-mode=symmetric".to_owned());

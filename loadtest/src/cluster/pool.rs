@@ -47,7 +47,10 @@ impl Pool {
     ) -> Result<Self, ClusterError> {
         let text = http::request("GET", admin, "/topology", "", token).await?;
         let mut pools = serde_json::from_str::<Topology>(&text).unwrap_or_default().pools;
-        let names = named(spec).filter(|_| pools.len() > 1).unwrap_or_default();
+        let names = match named(spec) {
+            Some(names) if pools.len() > 1 => names,
+            _ => Vec::new(),
+        };
         let shared = |pool: &topology::Pool| {
             pool.servers
                 .iter()
@@ -56,14 +59,11 @@ impl Pool {
         };
         pools.sort_by_key(shared);
         let is_clear = pools.len() == 1 || pools.last().is_some_and(|pool| shared(pool) > 0);
-        pools
-            .pop()
-            .filter(|_| is_clear)
-            .map(Self)
-            .ok_or(ClusterError::Impossible {
-                action: "a resize",
-                needs: "a router with one pool, or the servers of one of its pools in `cluster.nodes`",
-            })
+        let pool = if is_clear { pools.pop() } else { None };
+        pool.map(Self).ok_or(ClusterError::Impossible {
+            action: "a resize",
+            needs: "a router with one pool, or the servers of one of its pools in `cluster.nodes`",
+        })
     }
 
     fn has(&self, name: &str) -> bool {
@@ -80,7 +80,8 @@ impl Pool {
 
     /// Checks that the pool is as the scenario expects, so that each event will change something.
     pub(crate) fn check(&self, scenario: &Scenario, admin: &str) -> Result<(), String> {
-        let (spec, hearth) = (&scenario.cluster, program::name());
+        let spec = &scenario.cluster;
+        let hearth = program::name();
         let actions = || scenario.events.iter().map(|event| &event.action);
         let added = actions().map(|action| match action {
             Action::AddNode { count } => usize::try_from(*count).unwrap_or(usize::MAX),
@@ -153,12 +154,16 @@ impl Cluster {
 
     /// Makes the change from the fleet `before` to `after` in the pool, and waits until the router shows it.
     pub(crate) async fn edit_pool(&self, before: &Fleet, after: &Fleet) -> Result<(), ClusterError> {
-        let (old, new, pool) = (before.members(), after.members(), self.pool().await?);
+        let old = before.members();
+        let new = after.members();
+        let pool = self.pool().await?;
         let only_in = |one: &[usize], other: &[usize]| -> Vec<_> {
             let numbers = one.iter().filter(|number| !other.contains(number));
             numbers.map(|number| &self.nodes[*number]).collect()
         };
-        let (joining, leaving, hash) = (only_in(&new, &old), only_in(&old, &new), after.hash.to_string());
+        let joining = only_in(&new, &old);
+        let leaving = only_in(&old, &new);
+        let hash = after.hash.to_string();
         let is_of_hash = joining.is_empty() && leaving.is_empty();
         let is_done = |pool: &Pool| {
             joining.iter().all(|node| pool.has(&node.name))

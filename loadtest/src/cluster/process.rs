@@ -96,11 +96,14 @@ impl Process {
                         .find_map(|word| word.strip_prefix(key))
                         .and_then(|text| text.trim().parse().ok())
                 };
-                let Some(address) = found("tcp=").filter(|_| line.starts_with("ready ")) else {
-                    return Err(ProcessError::Unready {
-                        program: name,
-                        line: line.trim().to_owned(),
-                    });
+                let address = match found("tcp=") {
+                    Some(address) if line.starts_with("ready ") => address,
+                    _ => {
+                        return Err(ProcessError::Unready {
+                            program: name,
+                            line: line.trim().to_owned(),
+                        });
+                    }
                 };
                 let pid = child.id().unwrap_or_default();
                 Ok(Self {

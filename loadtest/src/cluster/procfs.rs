@@ -73,10 +73,10 @@ fn open_files(process: &Path) -> Vec<String> {
 fn listener(line: &str) -> Option<(SocketAddr, String)> {
     const LISTEN: &str = "0A";
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let (ip, port) = fields
-        .get(1)
-        .filter(|_| fields.get(3) == Some(&LISTEN))?
-        .split_once(':')?;
+    if fields.get(3) != Some(&LISTEN) {
+        return None;
+    }
+    let (ip, port) = fields.get(1)?.split_once(':')?;
     // The address is written as 32-bit words in the machine's byte order.
     let words = (0..ip.len() / 8).map(|word| u32::from_str_radix(ip.get(8 * word..8 * word + 8)?, 16).ok());
     let bytes: Vec<u8> = words

@@ -127,7 +127,8 @@ async fn connection(
     let (Ok(()), Ok(())) = (client.set_nodelay(true), node.set_nodelay(true)) else {
         return;
     };
-    let (mut client, mut node) = (client, node);
+    let mut client = client;
+    let mut node = node;
     let (from_client, to_client) = client.split();
     let (from_node, to_node) = node.split();
     tokio::select! {

@@ -71,8 +71,10 @@ pub fn leave(args: &LeaveArgs) -> Exit {
 /// Repeats the request until a router confirms or refuses it. Behind a Kubernetes Service, another router takes
 /// over when one is replaced.
 fn ask_to_leave(args: &LeaveArgs, body: &str, token: Option<&Token>) -> Result<String, client::RequestError> {
-    let (began, router) = (clock::now(), args.router.as_str());
-    let (mut answered, mut has_warned) = (began, false);
+    let began = clock::now();
+    let router = args.router.as_str();
+    let mut answered = began;
+    let mut has_warned = false;
     let timeout = || args.within.saturating_sub(began.elapsed()).min(ATTEMPT_MAX);
     loop {
         let error = match client::request_within(timeout(), "POST", router, "/servers/leave", body, token) {

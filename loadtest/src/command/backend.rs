@@ -164,7 +164,8 @@ impl SharedStore {
 
 async fn client(mut socket: TcpStream, desk: &SharedStore) -> std::io::Result<()> {
     let mut decoder = RequestDecoder::new(Limits::default());
-    let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+    let mut input = BytesMut::new();
+    let mut output = BytesMut::new();
     loop {
         let (consumed, keys) = match decoder.next(&input) {
             Step::Request { request, consumed } => match request {

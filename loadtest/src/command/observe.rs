@@ -96,8 +96,10 @@ impl Stats {
             is_recorded: false,
             // Once memcached evicts, it has allocated all its slab chunks, so their total is its usable
             // memory.
-            memory: (self.chunks("total_chunks").filter(|_| evictions > 0.0))
-                .unwrap_or(now("limit_maxbytes")),
+            memory: match self.chunks("total_chunks") {
+                Some(chunk_bytes) if evictions > 0.0 => chunk_bytes,
+                _ => now("limit_maxbytes"),
+            },
             used: self.chunks("used_chunks").unwrap_or(now("bytes")) + now("extstore_bytes_used"),
             flash: now("extstore_limit_maxbytes"),
             items: now("curr_items"),
@@ -333,7 +335,8 @@ pub(super) async fn take(
 /// Takes the routers' own lookups out of the servers' counters, unless they are too few to matter.
 fn count_only_clients(about: &mut About, recordings: &[Recording]) {
     let sum = |of: fn(&Recording) -> u64| recordings.iter().map(of).sum::<u64>() as f64 / about.keep;
-    let (gets, hits) = (sum(|one| one.gets), sum(|one| one.hits));
+    let gets = sum(|one| one.gets);
+    let hits = sum(|one| one.hits);
     if sum(|one| one.left_out) <= OWN_LOOKUPS_MAX * gets || gets == 0.0 {
         return;
     }

@@ -80,7 +80,11 @@ async fn find_addresses(
         .chain(others())
     {
         // The name of the host stays, because a certificate is checked against it.
-        let host = written.rsplit_once(':').filter(|_| other.ip() == address.ip());
+        let host = if other.ip() == address.ip() {
+            written.rsplit_once(':')
+        } else {
+            None
+        };
         let name = host.map_or_else(
             || other.to_string(),
             |(host, _)| format!("{host}:{}", other.port()),
@@ -89,7 +93,8 @@ async fn find_addresses(
             if spec.has_only_router() {
                 spec.nodes = Nodes::Running(vec![name.clone()]);
             }
-            (spec.router, spec.admin) = (Some(RouterSpec::Running(name)), Some(written.to_owned()));
+            spec.router = Some(RouterSpec::Running(name));
+            spec.admin = Some(written.to_owned());
             return Ok(());
         }
     }

@@ -125,7 +125,8 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     keep_earlier(&args.out)?;
     crate::report::write(&args.out, &text).map_err(|error| error.to_string())?;
     let sum = |of: fn(&Recording) -> u64| taken.recordings.iter().map(of).sum::<u64>();
-    let (gets, hits) = (sum(|recording| recording.gets), sum(|recording| recording.hits));
+    let gets = sum(|recording| recording.gets);
+    let hits = sum(|recording| recording.hits);
     let mut told = format!(
         "{}: {} requests, {} of them gets, {} of these hits\n",
         args.out.display(),

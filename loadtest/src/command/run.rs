@@ -128,7 +128,11 @@ impl RunArgs {
         for (option, path, content) in [
             (
                 "--json",
-                flags.json.clone().filter(|_| !self.prints_json()),
+                if self.prints_json() {
+                    None
+                } else {
+                    flags.json.clone()
+                },
                 Content::Json,
             ),
             ("--html", flags.html.clone(), Content::Page),
@@ -299,7 +303,8 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
                 name: group.name.clone(),
                 runs: vec![run],
             });
-        let (longer, mut comparison) = (Vec::from_iter(longer), Comparison::of_runs(&finished));
+        let longer = Vec::from_iter(longer);
+        let mut comparison = Comparison::of_runs(&finished);
         if !longer.is_empty() {
             comparison.correct_by(&finished, &longer);
         }
@@ -366,12 +371,10 @@ fn nothing_varies(paths: &[String], without_effect: &[String], groups: &[Runs]) 
 
 /// Carries out `--json`. A real run has copied its `run.json` to a file already.
 fn write_json(args: &RunArgs, groups: &[Runs]) -> Result<(), Exit> {
-    let Some(path) = args
-        .former
-        .json
-        .as_ref()
-        .filter(|_| args.dry_run || args.prints_json())
-    else {
+    if !args.dry_run && !args.prints_json() {
+        return Ok(());
+    }
+    let Some(path) = &args.former.json else {
         return Ok(());
     };
     let runs = groups
@@ -457,9 +460,9 @@ fn carry_out(args: &RunArgs, scenario: &Scenario, label: Option<&str>) -> Result
         Verdict::of(&outcome),
         Verdict::Passed | Verdict::Void | Verdict::Failed | Verdict::Unanswered
     );
-    let mut text = match label.filter(|_| is_told) {
-        Some(label) => card::verdict(label, &outcome),
-        None => card::text(&outcome),
+    let mut text = match label {
+        Some(label) if is_told => card::verdict(label, &outcome),
+        _ => card::text(&outcome),
     };
     text.extend(report.map(|report| format!("report: {}\n", report.display())));
     match args.print(&text) {

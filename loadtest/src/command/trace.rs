@@ -343,7 +343,9 @@ mod tests {
     #[test]
     fn only_gets_hit_and_count_as_requests_for_a_key() {
         let mut trace = rows(&[0, 0, 0, 0, 0, 1, 1]);
-        (trace[1].op, trace[3].op, trace[6].op) = (Op::Set, Op::Delete, Op::Set);
+        trace[1].op = Op::Set;
+        trace[3].op = Op::Delete;
+        trace[6].op = Op::Set;
         assert_eq!(hits_by_depth(&trace, &[], 2), [1, 0]);
         assert_eq!(frequencies(&trace, 2), [3, 1]);
     }

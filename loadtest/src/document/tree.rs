@@ -153,7 +153,8 @@ impl Node {
                 .map(|entry| entry.inline() + "\n")
                 .collect::<String>()
         };
-        let (mut head, mut sections) = (String::new(), String::new());
+        let mut head = String::new();
+        let mut sections = String::new();
         for entry in entries {
             match &entry.node.value {
                 Value::Table(inner) => sections += &format!("\n[{}]\n{}", entry.key, lines(inner)),

@@ -120,7 +120,8 @@ impl<T> BackingStore<T> {
         fail: Option<f64>,
     ) {
         if let Some(capacity) = capacity {
-            let (waiting, limits) = (self.queue(now), self.limits());
+            let waiting = self.queue(now);
+            let limits = self.limits();
             self.site.iter_mut().for_each(|site| site.end_period(now, limits));
             self.capacities.push((now as f64 / 1e9, capacity));
             self.gap = gap(capacity);

@@ -137,9 +137,11 @@ impl SiteQueue {
             self.rush.work.room += room;
         }
         self.limits = limits;
-        let (dispersion, places) = (self.dispersion(), limits.queue / self.one_in);
+        let dispersion = self.dispersion();
+        let places = limits.queue / self.one_in;
         let rush = &mut self.rush;
-        let (waiting, was_overload) = ((rush.waiting - room).max(0.0), rush.is_overload());
+        let waiting = (rush.waiting - room).max(0.0);
+        let was_overload = rush.is_overload();
         let is_refused = waiting > places + QUEUE_SLACK.0 * dispersion;
         rush.waiting = waiting + f64::from(!is_refused);
         rush.backlog = (rush.backlog - room).clamp(0.0, places + QUEUE_SLACK.1 * dispersion) + 1.0;
@@ -178,7 +180,8 @@ impl SiteQueue {
 
     /// Whether the site's queue may have reached its limit in this rush, and may as well not have.
     fn is_rush_unsure(&self) -> bool {
-        let (rush, chance) = (&self.rush, self.chance(self.rush.peak));
+        let rush = &self.rush;
+        let chance = self.chance(self.rush.peak);
         let beyond = rush.peak.reads - rush.peak.room - self.limits.harm / self.one_in;
         let is_suspect =
             rush.work.reads > MANY * self.dispersion() || (rush.follows_event && rush.evidence > SUSPECT);
@@ -226,7 +229,8 @@ impl SiteInFlight {
     }
 
     pub(super) fn admits(&mut self, in_flight: usize, now: Nanos) -> bool {
-        let (in_flight, least) = (in_flight as f64, BACKLOG_MIN * self.keys_per_get);
+        let in_flight = in_flight as f64;
+        let least = BACKLOG_MIN * self.keys_per_get;
         if in_flight < self.limit {
             return true;
         }
@@ -256,8 +260,10 @@ mod tests {
             queue,
             harm: queue.min(1_000.0),
         };
-        let (mut site, mut random, mut now, mut fails) =
-            (SiteQueue::new(49.0), stream(seed, "reads", 0), 0.0, false);
+        let mut site = SiteQueue::new(49.0);
+        let mut random = stream(seed, "reads", 0);
+        let mut now = 0.0;
+        let mut fails = false;
         while now < 1_200.0 {
             now += pause(reads / 49.0, &mut random);
             fails |= site.arrive((now * 1e9) as u64, limits) >= limits.harm;

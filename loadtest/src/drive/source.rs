@@ -245,7 +245,8 @@ mod tests {
                 next: 0,
             }),
         };
-        let (mut gets, mut lone) = (0_u32, Vec::new());
+        let mut gets = 0_u32;
+        let mut lone = Vec::new();
         for _ in 0..50_000 {
             let request = source.next().unwrap();
             gets += u32::from(request.op == Op::Get);

@@ -138,8 +138,10 @@ impl Plan {
     /// Moves a key to the end of a round.
     pub(crate) fn advance(&self, round: u32, key: u32, state: &mut State, random: &mut Random) -> Requests {
         let group = self.groups[key as usize] as usize;
-        let (rates, chances) = (self.traffic.groups[group].rates, self.chances[group]);
-        let (end, draw) = (self.end_of(round), random.random::<f64>());
+        let rates = self.traffic.groups[group].rates;
+        let chances = self.chances[group];
+        let end = self.end_of(round);
+        let draw = random.random::<f64>();
         let start = end - self.round_seconds();
         let was_present = state.is_present(start);
         if round == 0 || chances.is_restless {
@@ -179,7 +181,8 @@ impl Plan {
         state: &mut State,
         random: &mut Random,
     ) -> Requests {
-        let (mut requests, mut reads) = (Requests::default(), rates.reads);
+        let mut requests = Requests::default();
+        let mut reads = rates.reads;
         loop {
             let kind = random.random::<f64>() * (reads + rates.writes());
             let is_present = state.is_present(at);
@@ -188,7 +191,8 @@ impl Plan {
                 *state = State::Deleted;
             } else if kind < rates.writes() || (self.traffic.fills && !is_present) {
                 *state = State::Until(at + self.traffic.draw_life(random));
-                (requests.store, requests.reads) = (true, 0);
+                requests.store = true;
+                requests.reads = 0;
             } else if is_present {
                 requests.reads += 1;
             }

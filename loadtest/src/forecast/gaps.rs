@@ -80,7 +80,8 @@ impl Gaps {
         let slope = |from: (f64, f64), to: (f64, f64)| (from.1 / to.1).ln() / (to.0 / from.0).ln();
         let end = *curve.last()?;
         let middle = before(end)?;
-        let (earlier, later) = (slope(before(middle)?, middle), slope(middle, end));
+        let earlier = slope(before(middle)?, middle);
+        let later = slope(middle, end);
         let bend = if earlier > 0.0 {
             (later / earlier).ln() / STRETCH.ln()
         } else {
@@ -155,7 +156,8 @@ impl Survival {
     /// do.
     pub(super) fn time_of(&self, share: f64) -> Option<f64> {
         let next = self.0.partition_point(|point| point.1 >= share).checked_sub(1)?;
-        let ((from, before), &(to, after)) = (self.0[next], self.0.get(next + 1)?);
+        let (from, before) = self.0[next];
+        let &(to, after) = self.0.get(next + 1)?;
         Some(from + (to - from) * (before - share) / (before - after))
     }
 

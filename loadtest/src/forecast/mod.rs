@@ -226,7 +226,8 @@ impl<'a> Model<'a> {
         // Search for the steepness that matches the measured hit rate. With a steeper reuse curve, keys are
         // requested again sooner and hit more often.
         let cost = |(steepness, missing): (f64, f64)| missing.abs() + STEEPNESS_PRICE * steepness.abs();
-        let (mut best, mut step) = ((0.0, with(0.0, 1.0)?.missing), STEP);
+        let mut best = (0.0, with(0.0, 1.0)?.missing);
+        let mut step = STEP;
         for _ in 0..ATTEMPTS {
             if best.1.abs() < MET {
                 break;
@@ -316,7 +317,8 @@ impl<'a> Model<'a> {
     ///
     /// Ages must match, because a cache that has run for longer hits more often with the same memory.
     fn age(&self, memory: f64, sample: Sample) -> f64 {
-        let (warm, length) = (self.warm_up(memory, sample), self.fleet.traffic.length());
+        let warm = self.warm_up(memory, sample);
+        let length = self.fleet.traffic.length();
         if self.fleet.filled.is_some_and(|filled| memory >= filled) {
             return warm;
         }
@@ -362,7 +364,8 @@ impl<'a> Model<'a> {
     }
 
     fn simulated_level(&self, members: &[Member], replicas: usize) -> Result<f64, PlacementError> {
-        let (fleet, stream) = (self.fleet, &self.stream);
+        let fleet = self.fleet;
+        let stream = &self.stream;
         // If sampling leaves any server too small to simulate, merge all servers into one with their total
         // memory.
         let is_small = |member: &Member| {
@@ -386,7 +389,8 @@ impl<'a> Model<'a> {
         };
         let mut simulation = Simulation::new(&fleet.traffic, stream, fleet.hash, simulated, replicas)?;
         // All memory sizes are measured on the same final requests, so that comparing them adds little noise.
-        let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
+        let end = stream.rounds.len() as f64;
+        let measured = self.measured(stream.sample);
         let memory = self.room(members, replicas).min(self.reach);
         simulation.skip_to((end - measured - self.age(memory, stream.sample)).max(0.0));
         simulation.run_until(end - measured);
@@ -413,8 +417,10 @@ impl<'a> Model<'a> {
 
     /// Predicts the hit rate while one server is down, until clients have read as many keys as the fleet holds.
     pub(crate) fn with_one_down(&self) -> Result<f64, PlacementError> {
-        let (fleet, stream) = (self.fleet, &self.stream);
-        let (end, measured) = (stream.rounds.len() as f64, self.measured(stream.sample));
+        let fleet = self.fleet;
+        let stream = &self.stream;
+        let end = stream.rounds.len() as f64;
+        let measured = self.measured(stream.sample);
         let rounds = (fleet.items.max(UNIT_GETS_MIN / 2.0) / self.gets_per_round()).min(measured);
         let misses = |change: fn(&mut Simulation<'_>)| {
             let replicas = fleet.traffic.replicas;
@@ -433,8 +439,10 @@ impl<'a> Model<'a> {
     /// that are longer than the recording.
     #[must_use]
     pub fn guess(&self, memory: f64) -> Option<Guess> {
-        let (traffic, gaps) = (&self.fleet.traffic, &self.footprint.all);
-        let (today, then) = (self.footprint.retention(self.fleet.items), self.retention(memory));
+        let traffic = &self.fleet.traffic;
+        let gaps = &self.footprint.all;
+        let today = self.footprint.retention(self.fleet.items);
+        let then = self.retention(memory);
         let unknown = match self.fleet.filled {
             Some(filled) if memory >= filled => 0.0,
             None if memory > 1.0 => gaps.at(today.max(traffic.observed)),
@@ -480,7 +488,8 @@ impl<'a> Model<'a> {
     pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
-        let (mut begin, gets) = (self.age(1.0, sample), self.gets_per_round());
+        let mut begin = self.age(1.0, sample);
+        let gets = self.gets_per_round();
         let mut unit = (fleet.items / 12.0).max(UNIT_GETS_MIN);
         if let Some(ttl) = fleet.traffic.usual_ttl() {
             let short = SHORT_UNIT.0 * ttl * fleet.traffic.gets_per_second();

@@ -187,7 +187,8 @@ impl SegmentedLru {
         let item = &mut self.items[place as usize];
         let ends = &mut self.queues[item.queue as usize];
         ends.weight += u64::from(item.weight);
-        (item.newer, item.older) = (NONE, ends.newest);
+        item.newer = NONE;
+        item.older = ends.newest;
         let older = std::mem::replace(&mut ends.newest, place);
         match older {
             NONE => ends.oldest = place,

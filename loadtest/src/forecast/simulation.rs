@@ -158,7 +158,8 @@ impl<'a> Simulation<'a> {
         let mut moving = Vec::from_iter((0..self.stream.identities).filter(moves));
         moving.sort_unstable_by_key(|identity| mix(u64::from(!*identity)));
         for &identity in &moving {
-            let (place, name) = (place_of(identity), identity.to_le_bytes());
+            let place = place_of(identity);
+            let name = identity.to_le_bytes();
             if self.caches[former[place]].usage(&name, self.now).is_none() {
                 continue;
             }
@@ -195,7 +196,8 @@ impl<'a> Simulation<'a> {
         reason = "saturating"
     )]
     pub(super) fn skip_to(&mut self, start: f64) {
-        let (round, row) = (start as usize, start.fract() * self.traffic.length());
+        let round = start as usize;
+        let row = start.fract() * self.traffic.length();
         let steps = self.stream.rounds.get(round).map_or(&[][..], Vec::as_slice);
         self.next = (round, steps.partition_point(|step| f64::from(step.row) < row));
     }
@@ -223,7 +225,8 @@ impl<'a> Simulation<'a> {
     fn misses(&mut self, Step { identity, row }: Step) -> bool {
         let request = self.traffic.requests[row as usize];
         let key = &self.traffic.keys[request.key as usize];
-        let (name, owners) = (identity.to_le_bytes(), &self.owners[place_of(identity)]);
+        let name = identity.to_le_bytes();
+        let owners = &self.owners[place_of(identity)];
         let has_missed = request.op == Op::Get && {
             let stored = self.stored[identity as usize];
             let wanted = Wanted {

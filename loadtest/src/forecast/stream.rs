@@ -42,19 +42,19 @@ impl Rests {
     /// Draws at random how long a key was idle before its first recorded request. `None` means never used
     /// before.
     fn draw(&self, key: &Key, random: &mut Random) -> Option<f64> {
-        let (curve, first, drawn) = (
-            &self.kinds[key.kind],
-            f64::from(key.first),
-            random.random::<f64>(),
-        );
+        let curve = &self.kinds[key.kind];
+        let first = f64::from(key.first);
+        let drawn = random.random::<f64>();
         let most = curve.at(first);
         match (self.longest, key.was_there) {
             (Some(_), Some(false)) => None,
             (Some(longest), Some(true)) => {
                 let least = curve.at(longest);
-                let gap = curve
-                    .time_of(least + drawn * (most - least))
-                    .filter(|_| most > least);
+                let gap = if most > least {
+                    curve.time_of(least + drawn * (most - least))
+                } else {
+                    None
+                };
                 Some(gap.unwrap_or(first + drawn * (longest - first)))
             }
             _ => curve.time_of(drawn * most),
@@ -203,17 +203,16 @@ fn parts(traffic: &Traffic, sample: Sample, close: f64) -> Vec<Part> {
     // For each key: the index of the request that began its current burst of gets, and the burst's length.
     let mut runs = vec![(0, 0_u8); traffic.keys.len()];
     for (row, request) in (0_u32..).zip(&traffic.requests) {
-        let (key, part) = (
-            &traffic.keys[request.key as usize],
-            &mut parts[part_of(request.key)],
-        );
+        let key = &traffic.keys[request.key as usize];
+        let part = &mut parts[part_of(request.key)];
         if key.first == row {
             part.keys.push(request.key);
         }
         let (began, gets) = &mut runs[request.key as usize];
         let is_plain_hit = request.op == Op::Get && !request.has_missed && key.is_filled;
         if !is_plain_hit || f64::from(row - *began) > close {
-            (*began, *gets) = (row, 0);
+            *began = row;
+            *gets = 0;
         }
         *gets = gets.saturating_add(1);
         if *gets <= CLOSE_GETS_MAX {
@@ -278,7 +277,8 @@ impl Round<'_> {
     /// first.
     fn end(&self, resting: &mut Resting, identities: &[u32], random: &mut Random) {
         for &place in self.places {
-            let (key, identity) = (self.key(place), identities[place]);
+            let key = self.key(place);
+            let identity = identities[place];
             let used = &mut resting.uses[identity as usize];
             used.requests = used.requests.saturating_add(key.requests);
             let odds = self.traffic.kinds[key.kind].odds_of_more(used.requests);

@@ -52,7 +52,8 @@ impl<'a> Real<'a> {
         let before = self.misses;
         for _ in 0..gets {
             self.gets += 1;
-            let (key, now) = (format!("{:016x}", (self.keys)(self.gets)), self.gets as f64 / 1e3);
+            let key = format!("{:016x}", (self.keys)(self.gets));
+            let now = self.gets as f64 / 1e3;
             let owner = placement.owner(key.as_bytes());
             let hit = self.caches[owner].get(key.as_bytes(), now);
             if !hit {
@@ -67,7 +68,8 @@ impl<'a> Real<'a> {
     /// Warms the servers up, and records the first `servers` of them.
     fn recorded(&mut self, warm_up: u64, gets: u64, servers: usize) -> Fleet {
         self.run(warm_up, |_, _, _, _| {});
-        let (mut text, mut seen) = (trace::HEADER.to_owned(), Vec::new());
+        let mut text = trace::HEADER.to_owned();
+        let mut seen = Vec::new();
         let hit_rate = self.run(gets, |at, server, key, hit| {
             if server < servers {
                 trace::write_row(&mut text, at, key, SIZE.into(), Op::Get, None);
@@ -103,7 +105,8 @@ impl<'a> Real<'a> {
 }
 
 fn zipf(keys: u64, alpha: f64) -> Box<dyn FnMut(u64) -> u64> {
-    let (popularity, mut random) = (Popularity::zipf(keys, alpha, 1).unwrap(), stream(2, "real", 0));
+    let popularity = Popularity::zipf(keys, alpha, 1).unwrap();
+    let mut random = stream(2, "real", 0);
     Box::new(move |_| popularity.draw(&mut random))
 }
 

@@ -210,13 +210,17 @@ fn keys(trace: &Trace, seen: &[Seen]) -> (Vec<Key>, Vec<Facts>) {
     let mut keys = vec![Key::default(); trace.keys.len() as usize];
     let mut all = vec![Facts::default(); keys.len()];
     for (at, row) in (0_u32..).zip(&trace.rows) {
-        let (key, facts) = (&mut keys[row.key as usize], &mut all[row.key as usize]);
+        let key = &mut keys[row.key as usize];
+        let facts = &mut all[row.key as usize];
         let seen = seen.get(at as usize);
         if key.requests == 0 {
-            (key.first, key.was_there) = (at, seen.map(|seen| seen.found == Found::Hit));
-            (facts.size, facts.group) = (row.value_len, seen.map_or(0, |seen| seen.group));
+            key.first = at;
+            key.was_there = seen.map(|seen| seen.found == Found::Hit);
+            facts.size = row.value_len;
+            facts.group = seen.map_or(0, |seen| seen.group);
         }
-        (key.last, key.requests) = (at, key.requests + 1);
+        key.last = at;
+        key.requests += 1;
         facts.ttl = row.ttl_seconds.or(facts.ttl);
         facts.lived = row.at_ms / 1000;
         match (row.op, seen.map(|seen| seen.found)) {

@@ -144,10 +144,12 @@ impl BenchFlags {
         let Some(text) = &self.data_size_list else {
             return Ok(None);
         };
-        let (mut sum, mut weights) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut weights = 0.0;
         for item in text.split(',') {
             let [size, weight] = numbers("--data-size-list", item, ':', "SIZE:WEIGHT,…")?;
-            (sum, weights) = (sum + size * weight, weights + weight);
+            sum += size * weight;
+            weights += weight;
         }
         Ok(Some(rounded(sum / f64::max(weights, 1.0))))
     }

@@ -60,7 +60,8 @@ pub static METRICS: &[Metric] = &[
         recovery(v).map(|(_, gets)| gets)
     }),
     former("amplification", Factor, "`peak`", |v| {
-        let (baseline, minimum) = (v.event?.baseline?, v.event?.after.minimum?);
+        let baseline = v.event?.baseline?;
+        let minimum = v.event?.after.minimum?;
         (baseline < 1.0).then(|| (1.0 - minimum) / (1.0 - baseline))
     }),
     former("miss_debt", Count, "`excess_misses`", |v| {

@@ -14,7 +14,9 @@ pub fn set_duration(root: &mut Node, duration: &Node) -> bool {
     let mut is_set = false;
     for phase in root.get_mut("phase").map_or(&mut [][..], Node::items_mut) {
         let measures = phase.get("kind").and_then(Node::text) == Some("measure");
-        if let Some(length) = phase.get_mut("duration").filter(|_| measures) {
+        if let Some(length) = phase.get_mut("duration")
+            && measures
+        {
             length.clone_from(duration);
             is_set = true;
         }
@@ -206,10 +208,8 @@ fn translate_workload(workload: &mut Node, lost: &mut Lost) {
         && popularity.get("dist").and_then(Node::text) == Some("hotspot")
     {
         let share = |key, usual| popularity.get(key).and_then(Node::number).unwrap_or(usual);
-        let (hot, requests) = (
-            (keys * share("data", 0.2)).floor().clamp(1.0, keys),
-            share("ops", 0.8),
-        );
+        let hot = (keys * share("data", 0.2)).floor().clamp(1.0, keys);
+        let requests = share("ops", 0.8);
         let buckets = [(hot, requests), (keys - hot, 1.0 - requests)];
         let buckets = buckets
             .iter()
@@ -267,7 +267,8 @@ fn translate_load(load: &mut Node, lost: &mut Lost) -> Vec<Vec<(&'static str, Va
                 ("over", Value::String(amount::time_text(over))),
             ]);
         }
-        (rate, at) = (target, at + over);
+        rate = target;
+        at += over;
     }
     events
 }
@@ -542,7 +543,8 @@ impl Timeline {
                 let time = |event: &mut Node, key, usual| {
                     time_of(take(event, key).as_ref()).unwrap_or(Duration::from_secs(usual))
                 };
-                let (over, ramp) = (time(&mut event, "over", 30), time(&mut event, "ramp", 10));
+                let over = time(&mut event, "over", 30);
+                let ramp = time(&mut event, "ramp", 10);
                 let at = event.get("at").and_then(Node::text).unwrap_or_default();
                 let back = vec![
                     ("at", Value::String(self.later(at, over))),
@@ -556,11 +558,9 @@ impl Timeline {
             }
             "http" => {
                 let part = |event: &mut Node, key| take_text(event, key).unwrap_or_default();
-                let (url, method, body) = (
-                    part(&mut event, "url"),
-                    part(&mut event, "method"),
-                    part(&mut event, "body"),
-                );
+                let url = part(&mut event, "url");
+                let method = part(&mut event, "method");
+                let body = part(&mut event, "body");
                 let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
                 let method = match (method.as_str(), body.is_empty()) {
                     ("", true) => "GET",

@@ -152,7 +152,8 @@ pub(crate) fn explain(losses: &[Loss], notices: &[Notice], clues: &[Clue]) -> Fi
     let first = first.map(|(_, onset)| *onset).fold(f64::INFINITY, f64::min);
     let usual = usual_share(losses, first, may_be_evicted);
     // Misses are evictions first, at their usual rate.
-    let (mut credit, mut last_get) = (0.0, 0);
+    let mut credit = 0.0;
+    let mut last_get = 0;
     let is_usual = losses.iter().map(|loss| {
         credit = f64::min(
             credit + usual * USUAL_SLACK.0 * (loss.get - last_get) as f64,
@@ -264,11 +265,10 @@ fn onsets(losses: &[Loss], notices: &[Notice], may_be_evicted: impl Fn(&Loss) ->
             .iter()
             .take_while(|loss| loss.sent < notice.at)
             .find(is_new);
-        onsets.push(
-            first
-                .filter(|_| notice.kind.is_some())
-                .map_or(notice.at, |loss| loss.sent),
-        );
+        onsets.push(match first {
+            Some(loss) if notice.kind.is_some() => loss.sent,
+            _ => notice.at,
+        });
     }
     onsets
 }

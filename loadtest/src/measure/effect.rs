@@ -187,12 +187,15 @@ impl<'a> Pair<'a> {
     fn largest_burst(&self, gets: &Range<u64>) -> Option<Range<u64>> {
         let misses = |gets: &Range<u64>| sum(self.without, gets, |one| one.gets - one.hits);
         // Kadane's algorithm finds the consecutive stretches with the largest excess.
-        let (mut largest, mut start, mut excess) = ((0.0, 0..0), gets.start, 0.0);
+        let mut largest = (0.0, 0..0);
+        let mut start = gets.start;
+        let mut excess = 0.0;
         for stretch in self.with.iter().filter(|one| gets.contains(&one.first_get)) {
             let own = stretch.first_get..gets.end.min(stretch.first_get + stretch.gets);
             excess += self.lost(&own) - BURST.0 * misses(&own);
             if excess <= 0.0 {
-                (start, excess) = (own.end, 0.0);
+                start = own.end;
+                excess = 0.0;
             } else if excess > largest.0 {
                 largest = (excess, start..own.end);
             }
@@ -204,7 +207,8 @@ impl<'a> Pair<'a> {
     /// The hit rates of both runs in this range of gets, if they differ. Failed gets do not count.
     fn hit_rates(&self, gets: &Range<u64>) -> Option<[f64; 2]> {
         let rate = |run| sum(run, gets, |one| one.hits) / sum(run, gets, |one| one.gets - one.failed);
-        let (with, without) = (rate(self.with), rate(self.without) - self.bias);
+        let with = rate(self.with);
+        let without = rate(self.without) - self.bias;
         ((with - without).abs() >= LASTING_MIN / 2.0).then_some([with, without.clamp(0.0, 1.0)])
     }
 
@@ -271,7 +275,8 @@ impl<'a> Pair<'a> {
         if third == 0 {
             return;
         }
-        let (middle, last) = (end - 2 * third..end - third, end - third..end);
+        let middle = end - 2 * third..end - third;
+        let last = end - third..end;
         let rate = self.clearly_lost(&last) / third as f64;
         let earlier_rate = self.lost(&middle) / third as f64;
         let gains = rate <= -LASTING_MIN;
@@ -326,7 +331,7 @@ impl<'a> Pair<'a> {
             lost,
             spared,
             passing,
-            lasting: self.hit_rates(&last).filter(|_| is_lasting),
+            lasting: if is_lasting { self.hit_rates(&last) } else { None },
         });
     }
 }
@@ -390,7 +395,8 @@ mod tests {
             ),
             ("a simulation that is off", [250; 12], (0, 0, None)),
         ] {
-            let (with, mut after) = (run(misses), After::default());
+            let with = run(misses);
+            let mut after = After::default();
             Pair::new(&with, &without, 3_000).judge(3_000..u64::MAX, 3.0, &mut after);
             let effect: Effect = after.effect.unwrap();
             assert_eq!(
@@ -424,7 +430,9 @@ mod tests {
             ("never", &|_| 230, None),
             ("no fall", &|second| 190 + 20 * (second % 2), Some(1.0)),
         ] {
-            let (with, without, mut after) = (run((0..60).map(misses)), run([200; 60]), After::default());
+            let with = run((0..60).map(misses));
+            let without = run([200; 60]);
+            let mut after = After::default();
             Pair::new(&with, &without, 0).judge_back(0..u64::MAX, 0.0, &mut after);
             let back = match after.recovery {
                 Recovery::After { seconds, .. } => Some(seconds),
@@ -436,7 +444,9 @@ mod tests {
 
     #[test]
     fn refused_gets_are_lost_hits_but_neither_misses_nor_database_reads() {
-        let (without, mut with, mut after) = (run([200; 6]), run([200; 6]), After::default());
+        let without = run([200; 6]);
+        let mut with = run([200; 6]);
+        let mut after = After::default();
         for stretch in &mut with[3..] {
             (stretch.hits, stretch.failed, stretch.backend_reads) = (400, 500, 100);
         }

@@ -55,9 +55,9 @@ pub(crate) fn clause(action: &str, label: &Label) -> String {
             [one] => one.clone(),
             [others @ .., last] => format!("{} and {last}", others.join(", ")),
         };
-        match did.strip_prefix("was ").filter(|_| servers.len() > 1) {
-            Some(done) => format!("{names} were {done}"),
-            None => format!("{names} {did}"),
+        match did.strip_prefix("was ") {
+            Some(done) if servers.len() > 1 => format!("{names} were {done}"),
+            _ => format!("{names} {did}"),
         }
     };
     match action {

@@ -114,7 +114,8 @@ impl<'a> View<'a> {
             .filter(|event| event.after != After::default());
         let (span, event) = if phase.is_empty() {
             let first = events.next();
-            (&figures.run, first.filter(|_| events.next().is_none()))
+            let only = if events.next().is_none() { first } else { None };
+            (&figures.run, only)
         } else {
             let span = figures.phases.iter().find(|span| span.name == phase)?;
             let shared = || {
@@ -162,7 +163,10 @@ impl Metric {
     #[must_use]
     pub fn value(&self, view: &View<'_>) -> Option<f64> {
         let is_simulated = view.outcome.simulated || !std::ptr::eq(view.figures, &view.outcome.measured);
-        (self.read)(view).filter(|_| !(is_simulated && self.needs_real_servers()))
+        if is_simulated && self.needs_real_servers() {
+            return None;
+        }
+        (self.read)(view)
     }
 
     /// Whether the metric depends on the speed of the servers, which a simulation does not know.
@@ -325,7 +329,8 @@ pub static METRICS: &[Metric] = &[
         .better(Higher),
     metric("peak", "Misses at the worst moment, compared with before", Factor, "Misses in the worst window, divided by the misses in a window before the event", |v| {
         let after = v.event?.after;
-        let (baseline, minimum) = (after.earlier_baseline.or(v.event?.baseline)?, after.minimum?);
+        let baseline = after.earlier_baseline.or(v.event?.baseline)?;
+let minimum = after.minimum?;
         (baseline < 1.0).then(|| (1.0 - minimum) / (1.0 - baseline))
     })
     .scales(Scaling::OfWindow)

@@ -94,7 +94,8 @@ mod tests {
             deleted: false,
             expires_at: 0,
         };
-        let (lost, elsewhere) = (Home { node: 1, losses: 3 }, Home { node: 2, losses: 9 });
+        let lost = Home { node: 1, losses: 3 };
+        let elsewhere = Home { node: 2, losses: 9 };
         for (last, expected) in [
             (None, Reason::Compulsory),
             (

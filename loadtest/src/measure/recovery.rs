@@ -54,11 +54,14 @@ fn together(points: &[Point]) -> Point {
 pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -> After {
     let end = &points[points.len() - points.len() / 3..];
     let level = is_steady(end);
-    let Some(baseline) = baseline.filter(|_| !points.is_empty()) else {
-        return After {
-            level,
-            ..After::default()
-        };
+    let baseline = match baseline {
+        Some(baseline) if !points.is_empty() => baseline,
+        _ => {
+            return After {
+                level,
+                ..After::default()
+            };
+        }
     };
     let back = |point: &Point| {
         let expected = point.expected(baseline);
@@ -86,7 +89,7 @@ pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -
     };
     // The noise of a single window can hide a lasting loss that many windows show together.
     let stays_lower = level.is_some() && !back(&together(end));
-    let first = holds_from(&back).filter(|_| !stays_lower);
+    let first = if stays_lower { None } else { holds_from(&back) };
     let until = &points[..first.map_or(points.len(), |at| at + 1)];
     let excess = until
         .iter()
@@ -160,7 +163,8 @@ pub fn is_steady(points: &[Point]) -> Option<f64> {
     let (hits, misses) = points
         .iter()
         .fold((0, 0), |sum, point| (sum.0 + point.hits, sum.1 + point.misses));
-    let (n, level) = (rates.len() as f64, ratio(hits, hits + misses)?);
+    let n = rates.len() as f64;
+    let level = ratio(hits, hits + misses)?;
     let middle = (n - 1.0) / 2.0;
     let spread = n * (n * n - 1.0) / 12.0;
     let slope = rates
@@ -182,7 +186,8 @@ const STILL_BOUNDS: (f64, f64) = (0.002, STEADY_DRIFT);
 /// Whether the hit rate of a phase has stopped changing. A cache fills ever more slowly, so a few seconds show no
 /// drift. This compares the second half of the whole phase with the quarter before it, once both have enough reads.
 pub(crate) fn stands_still(points: &[Point]) -> bool {
-    let (quarter, half) = (points.len() / 4, points.len() / 2);
+    let quarter = points.len() / 4;
+    let half = points.len() / 2;
     let [earlier, later] = [&points[quarter..half], &points[half..]].map(together);
     let (Some(before), Some(now)) = (earlier.hit_rate(), later.hit_rate()) else {
         return false;

@@ -11,7 +11,10 @@ use crate::scenario::{Mode, Scenario};
 pub(crate) fn client_jitter(scenario: &Scenario) -> Option<Jitter> {
     let cluster = &scenario.cluster;
     let is_foreign = cluster.mode == Mode::Attach || cluster.node.program.is_some();
-    let share = scenario.workload.ttl.as_ref()?.jitter.filter(|_| is_foreign)?;
+    if !is_foreign {
+        return None;
+    }
+    let share = scenario.workload.ttl.as_ref()?.jitter?;
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -44,10 +47,8 @@ pub(crate) fn range(scenario: &Scenario, behaviour: &Behaviour) -> Option<String
             .map(|seconds| count(seconds.0.unsigned_abs()));
         format!("{base} s becomes {least} to {most} s")
     });
-    let (ranges, share) = (
-        Vec::from_iter(ranges).join(", "),
-        three_digits(f64::from(jitter.permille) / 10.0),
-    );
+    let ranges = Vec::from_iter(ranges).join(", ");
+    let share = three_digits(f64::from(jitter.permille) / 10.0);
     Some(match jitter.mode {
         JitterMode::Early => format!("Jitter makes each time to live up to {share} % shorter: {ranges}."),
         JitterMode::Symmetric => format!(

@@ -45,8 +45,9 @@ impl Dashboard {
     /// The share of the hits that goes with this share of the keys, which `some` of `all` servers cause. Each of them
     /// is taken to be as far above the mean as the busiest server, all of whose reads may be hits.
     pub(crate) fn lost_hits(&self, keys: f64, some: u64, all: u64) -> f64 {
-        let Some(busiest) = self.busiest.filter(|_| keys > 0.0) else {
-            return keys;
+        let busiest = match self.busiest {
+            Some(busiest) if keys > 0.0 => busiest,
+            _ => return keys,
         };
         let above_mean = (busiest / self.hit_rate - 1.0 / all as f64).max(0.0);
         (keys + some as f64 * above_mean).min(1.0)
@@ -56,7 +57,7 @@ impl Dashboard {
     /// keys are, and these may move together. One key can have all the reads of the busiest server, and chance adds up
     /// over several servers as a square root.
     pub(crate) fn lost_to_new_servers(&self, keys: f64, some: u64, all: u64) -> f64 {
-        let busiest = self.busiest.filter(|_| keys > 0.0);
+        let busiest = if keys > 0.0 { self.busiest } else { None };
         let hot = busiest.map_or(0.0, |busiest| {
             (busiest / self.hit_rate * (some as f64).sqrt()).min(1.0)
         });
@@ -66,11 +67,9 @@ impl Dashboard {
     /// The share of the hits that goes with one of `all` full servers, because the key's other replicas were evicted.
     /// That is most if servers evict regardless of each other, and if every miss is due to evictions.
     pub(crate) fn lost_with_last_replicas(&self, replicas: u64, all: u64) -> f64 {
-        let (replicas, all, misses) = (
-            replicas as f64,
-            all as f64,
-            (1.0 - self.hit_rate).max(10.0 * MISS_RATE_MIN),
-        );
+        let replicas = replicas as f64;
+        let all = all as f64;
+        let misses = (1.0 - self.hit_rate).max(10.0 * MISS_RATE_MIN);
         let only_here = misses.powf((replicas - 1.0) / replicas) - misses;
         (replicas * only_here / self.hit_rate.max(f64::EPSILON)).min(1.0) / all
     }
@@ -135,7 +134,8 @@ impl Dashboard {
                 pause_seconds: 0.0,
             });
         }
-        let (mut step, mut too_large) = (1, servers);
+        let mut step = 1;
+        let mut too_large = servers;
         while too_large - step > 1 {
             let middle = step.midpoint(too_large);
             *(if extra(middle) <= STEP_SHARE * spare {
@@ -178,8 +178,12 @@ mod tests {
 
     /// What the dashboard shows before all items are lost, and the extra misses of each second after that.
     fn observe(reader: Reader) -> (Dashboard, Vec<f64>) {
-        let (mut random, mut last_read) = (stream(1, "site", 0), HashMap::new());
-        let (mut hits, mut sets, mut items, mut extra) = (0.0, 0.0, 0, vec![0.0; IDLE as usize]);
+        let mut random = stream(1, "site", 0);
+        let mut last_read = HashMap::new();
+        let mut hits = 0.0;
+        let mut sets = 0.0;
+        let mut items = 0;
+        let mut extra = vec![0.0; IDLE as usize];
         for second in 0..CHANGE + IDLE {
             if second == CHANGE {
                 items = last_read.values().filter(|last| *last + IDLE >= second).count();

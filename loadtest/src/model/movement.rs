@@ -23,7 +23,8 @@ pub(crate) fn lost_share(lost: u64, servers: u64, replicas: u64) -> f64 {
 
 /// The share of the keys that move if `hash % from` becomes `hash % to`.
 pub(crate) fn moved_by_modulo(from: u64, to: u64) -> f64 {
-    let (mut divisor, mut rest) = (from, to);
+    let mut divisor = from;
+    let mut rest = to;
     while rest > 0 {
         (divisor, rest) = (rest, divisor % rest);
     }
@@ -85,7 +86,8 @@ impl Spread {
     /// The factor by which the `some` largest of `all` servers exceed their even share. A share of a ring is a sum of
     /// arcs, so this is the tail of a gamma distribution, over all choices of these servers.
     fn excess(&self, some: u64, all: u64) -> f64 {
-        let (some, all) = (some.max(1) as f64, all as f64);
+        let some = some.max(1) as f64;
+        let all = all as f64;
         // PHP's rings have only 1,024 slots, so their shares become less even with more servers.
         let coarseness = match self.hash {
             HashKind::Php(_) => (all / RING_SERVERS as f64).sqrt().max(1.0),
@@ -125,7 +127,8 @@ impl Spread {
     }
 
     pub(crate) fn movement(&self, from: u64, to: u64) -> Movement {
-        let (changed, most) = (from.abs_diff(to), from.max(to));
+        let changed = from.abs_diff(to);
+        let most = from.max(to);
         let [at_end, worst] = self.moved(from, to);
         let exchanged = worst - lost_share(changed, most, 1);
         let uneven = self.largest_share(changed, most) - lost_share(changed, most, 1);
@@ -214,7 +217,8 @@ mod tests {
             let weights = Vec::from_iter((1..=2_000).map(|rank| f64::from(rank).powf(-alpha)));
             let sum: f64 = weights.iter().sum();
             for placement in 0..60 {
-                let (mut shares, mut moved) = (vec![0.0; from], 0.0);
+                let mut shares = vec![0.0; from];
+                let mut moved = 0.0;
                 for weight in &weights {
                     shares[random.random_range(0..from)] += weight / sum;
                     moved += f64::from(random.random_range(0..to) >= from) * weight / sum;
@@ -228,7 +232,9 @@ mod tests {
                     evictions: None,
                     busiest: shares.into_iter().reduce(f64::max),
                 };
-                let (new, from, to) = ((to - from) as u64, from as u64, to as u64);
+                let new = (to - from) as u64;
+                let from = from as u64;
+                let to = to as u64;
                 let limit = site.lost_to_new_servers(lost_share(new, to, 1), new, from);
                 assert!(
                     moved <= limit,
@@ -279,7 +285,8 @@ mod tests {
                 let sum = |weights: &[f64], counts: &dyn Fn(usize) -> bool| -> f64 {
                     (0..KEYS).filter(|key| counts(*key)).map(|key| weights[key]).sum()
                 };
-                let (even, movement) = (&skews[0], spread.movement(from as u64, to as u64));
+                let even = &skews[0];
+                let movement = spread.movement(from as u64, to as u64);
                 let moved = sum(even, &|key| old[key] != new[key]);
                 check("moved", moved, movement.moved + chance(moved));
                 // A ring's limit is that of its worst names, which a fleet can be far from.
@@ -287,7 +294,8 @@ mod tests {
                     check("a useless limit", movement.moved, 2.0 * moved);
                 }
 
-                let (mut evicted, room) = (0.0, 1.0 / from as f64);
+                let mut evicted = 0.0;
+                let room = 1.0 / from as f64;
                 let [before, at_end] = [&old, &new].map(|owners| by_server(owners, even));
                 let stays = Vec::from_iter(
                     old.iter()

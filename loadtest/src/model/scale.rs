@@ -84,10 +84,15 @@ impl Size {
         item_len: f64,
         purpose: Purpose,
     ) -> Option<Self> {
-        let [_, _, servers] = site::servers(scenario).filter(|_| scenario.search.is_none())?;
-        let (behaviour, rate) = (Behaviour::of(scenario).ok()?, site::planned_rate(scenario));
+        if scenario.search.is_some() {
+            return None;
+        }
+        let [_, _, servers] = site::servers(scenario)?;
+        let behaviour = Behaviour::of(scenario).ok()?;
+        let rate = site::planned_rate(scenario);
         let site = Site::of(scenario, &behaviour, popularity, item_len, rate);
-        let (keys, reads) = (popularity.keys() as f64, site.traffic.reads());
+        let keys = popularity.keys() as f64;
+        let reads = site.traffic.reads();
         let seconds = planned_seconds(scenario, rate);
         let is_warm = scenario.warm_start().is_some();
         let items = if is_warm { site.items() } else { 0.0 };
@@ -400,7 +405,8 @@ impl Outcome {
             by.counts([&mut row.gets, &mut row.hits, &mut row.evictions, &mut row.items]);
             Factor(factor * size_factor).counts([&mut row.bytes]);
             // These belong to the processes of the sample.
-            (row.rss_bytes, row.cpu_seconds) = (None, None);
+            row.rss_bytes = None;
+            row.cpu_seconds = None;
         }
     }
 }

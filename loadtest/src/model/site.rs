@@ -79,7 +79,8 @@ fn lives(ttl: &Ttl, jitter: Jitter) -> Vec<Life> {
         .into_iter()
         .chain(ttl.mix.iter().map(|one| (one.ttl, one.share)));
     // The last time to live gets the share that the others leave.
-    let (mut left, last) = (1.0_f64, ttl.mix.len().saturating_sub(1));
+    let mut left = 1.0_f64;
+    let last = ttl.mix.len().saturating_sub(1);
     let life = |(place, (time, share)): (usize, (Duration, f64))| {
         let share = if place == last { left } else { share.min(left) };
         left -= share;
@@ -138,7 +139,8 @@ impl Site {
     /// The share of the reads that miss `seconds` after the cache was empty, and that a warm cache hits. Their items
     /// were stored longer ago.
     pub(crate) fn lacking(&self, seconds: f64) -> f64 {
-        let (traffic, limit) = (&self.traffic, self.idle_limit.unwrap_or(NEVER));
+        let traffic = &self.traffic;
+        let limit = self.idle_limit.unwrap_or(NEVER);
         let of_group = |group: &Group| {
             let older = traffic.idle(group.rates, seconds) - traffic.idle(group.rates, limit);
             group.keys as f64 * group.rates.reads * older.max(0.0)

@@ -76,7 +76,8 @@ impl Server {
         };
         let mut copy = self.clone();
         let numbers = copy.numbers().map(|(name, number)| format!(" {name}={number}"));
-        let (recorded, numbers) = (self.is_recorded, numbers.concat());
+        let recorded = self.is_recorded;
+        let numbers = numbers.concat();
         let earlier = self
             .earlier_gets
             .map_or_else(String::new, |gets| format!(" earlier_gets={gets}"));

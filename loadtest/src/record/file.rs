@@ -72,7 +72,9 @@ fn print_once(line: String) {
 impl Recorded {
     /// Reads up to `limit` requests.
     pub(crate) fn open(file: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
-        let (mut comments, mut columns, mut seen) = (HEADER.to_owned(), None, Vec::new());
+        let mut comments = HEADER.to_owned();
+        let mut columns = None;
+        let mut seen = Vec::new();
         let text = |field: &[u8]| String::from_utf8_lossy(field.trim_ascii()).to_lowercase();
         let mut is_own_format = false;
         let mut observe = |line: Line<'_>| match line {

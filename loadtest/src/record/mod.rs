@@ -66,7 +66,8 @@ impl Seen {
     #[must_use]
     pub fn read(row: &str) -> Option<Self> {
         let mut columns = row.rsplit(',');
-        let (group, status) = (columns.next()?, columns.next()?);
+        let group = columns.next()?;
+        let status = columns.next()?;
         Some(Self {
             found: Found::ALL.into_iter().find(|found| found.word() == status)?,
             group: group.parse().ok()?,
@@ -230,7 +231,10 @@ impl Recording {
         let key_len = u32::try_from(text.len() - 2 * escapes.min(text.len() / 3)).unwrap_or(0);
         let size = number("size").map(|value_len| value_len.saturating_add(key_len));
         match event {
-            Event::Lookup { is_found } => self.look_up(name, text, (at_us, whose), size.filter(|_| is_found)),
+            Event::Lookup { is_found } => {
+                let size = if is_found { size } else { None };
+                self.look_up(name, text, (at_us, whose), size);
+            }
             Event::Store { .. } => self.write(name, Op::Set, size, number("ttl")),
             Event::Delete => self.write(name, Op::Delete, size, None),
         }
@@ -282,7 +286,8 @@ impl Recording {
     }
 
     fn prefix_number(&mut self, key: &str) -> Option<usize> {
-        let (prefix, next) = (prefix_of(&unescaped(key)), self.prefixes.len());
+        let prefix = prefix_of(&unescaped(key));
+        let next = self.prefixes.len();
         if prefix.is_empty() || next == PREFIXES_MAX {
             return self.prefixes.get(&prefix).copied();
         }
@@ -322,13 +327,18 @@ impl Recording {
         self.gets -= 1;
         self.hits -= u64::from(row.size.is_some());
         key.size = size.or(key.size);
-        match key.missed.take().filter(|_| op == Op::Set) {
-            Some(missed) => {
+        match key.missed.take() {
+            Some(missed) if op == Op::Set => {
                 row.op = None;
                 let missed = &mut self.rows[missed];
-                (missed.size, missed.ttl) = (size, ttl);
+                missed.size = size;
+                missed.ttl = ttl;
             }
-            None => (row.op, row.size, row.ttl) = (Some(op), size, ttl),
+            _ => {
+                row.op = Some(op);
+                row.size = size;
+                row.ttl = ttl;
+            }
         }
     }
 }
@@ -361,16 +371,14 @@ pub(crate) fn leave_out_replicas(recordings: &mut [Recording], is_whole: bool) -
         has_leases,
         is_whole,
     );
-    for (server, recording) in recordings
-        .iter_mut()
-        .enumerate()
-        .filter(|_| replicas != Replicas::One)
-    {
-        for number in 0..recording.rows.len() {
-            let row = &recording.rows[number];
-            let (_, (_, home)) = keys[&row.key];
-            if home != server && !(is_get(row) && row.hit) {
-                recording.leave_out(number);
+    if replicas != Replicas::One {
+        for (server, recording) in recordings.iter_mut().enumerate() {
+            for number in 0..recording.rows.len() {
+                let row = &recording.rows[number];
+                let (_, (_, home)) = keys[&row.key];
+                if home != server && !(is_get(row) && row.hit) {
+                    recording.leave_out(number);
+                }
             }
         }
     }

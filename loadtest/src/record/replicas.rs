@@ -62,10 +62,12 @@ impl Replicas {
         written.sort_unstable();
         let reread = keys.iter().filter(|key| key.rows > 1).count();
         let shared = keys.iter().filter(|key| key.servers > 1).count();
-        match written
-            .get(written.len() / 2)
-            .filter(|_| written.len() >= KEYS_MIN)
-        {
+        let median = if written.len() >= KEYS_MIN {
+            written.get(written.len() / 2)
+        } else {
+            None
+        };
+        match median {
             Some(1) if !has_leases => Self::One,
             Some(replicas @ 2..) if is_whole => Self::Exactly(*replicas),
             Some(_) => Self::Several,

@@ -240,7 +240,10 @@ fn without_warmup_route(outcome: &RunResult) -> Option<String> {
 /// How many reads the database must answer after the changes, and for how long.
 fn needed(outcome: &RunResult) -> Option<String> {
     // The usual number of a cache that is still filling is far too high, so each multiple of it is too low.
-    let peak = change::peak(outcome).filter(|_| outcome.caveat(Caveat::StillFilling).is_none())?;
+    if outcome.caveat(Caveat::StillFilling).is_some() {
+        return None;
+    }
+    let peak = change::peak(outcome)?;
     let for_good = change::for_good(outcome);
     let more = |times: f64| format!("{:.0} % more requests", (times - 1.0) * 100.0);
     let at_first = match peak.times {
@@ -336,10 +339,8 @@ fn by_events(outcome: &RunResult) -> Vec<String> {
 fn by_reasons(outcome: &RunResult) -> Option<String> {
     let totals = outcome.measured.measured_totals();
     let share = |misses| ratio(misses, totals.gets).unwrap_or(0.0);
-    let (evicted, expired) = (
-        share(totals.misses_by_reason.evicted),
-        share(totals.misses_by_reason.expired),
-    );
+    let evicted = share(totals.misses_by_reason.evicted);
+    let expired = share(totals.misses_by_reason.expired);
     if evicted > AVOIDABLE {
         return Some(format!(
             "Give the cache more memory. {} of the reads missed because their item was evicted.",

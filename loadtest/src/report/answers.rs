@@ -219,11 +219,9 @@ fn course_of_hit_rate(outcome: &RunResult, seen: Seen) -> String {
     let fall = change::deepest_fall(outcome);
     let changes = changes(outcome);
     let event = fall.unwrap_or(event);
-    let (before, lowest, when) = (
-        percent(change::baseline(event)),
-        percent(event.after.minimum),
-        what(outcome, event),
-    );
+    let before = percent(change::baseline(event));
+    let lowest = percent(event.after.minimum);
+    let when = what(outcome, event);
     let lasting = lasting(outcome);
     let start = match (fall, changes.len()) {
         (Some(_), 1) => format!("It fell from {before} to {lowest} when {when}."),
@@ -286,7 +284,9 @@ fn database(outcome: &RunResult, seen: Seen) -> String {
                 &format!(" {reads} reads failed or timed out, and their clients read the database instead.");
         }
     }
-    if let Some(limit) = simulated.miss_limit.filter(|_| !simulated.metastable) {
+    if let Some(limit) = simulated.miss_limit
+        && !simulated.metastable
+    {
         let limit = count(limit);
         text += &format!(" In the simulation, the routers limit the misses to about {limit} at a time.");
     }
@@ -308,7 +308,8 @@ fn extra_reads(outcome: &RunResult, seen: Seen) -> String {
         };
         return format!("{why} The database got {reads} requests in all.");
     };
-    let (all, when) = (change::all_extra_reads(outcome), what(outcome, event));
+    let all = change::all_extra_reads(outcome);
+    let when = what(outcome, event);
     let peak = match change::peak(outcome).filter(|peak| peak.is_clear()) {
         Some(peak) if peak.times <= TIMES_MAX => {
             format!(
@@ -342,10 +343,12 @@ fn extra_reads(outcome: &RunResult, seen: Seen) -> String {
         .into_iter()
         .max_by(|a, b| change::extra_reads(a).total_cmp(&change::extra_reads(b)));
     let event = by_reads.unwrap_or(event);
-    let (most, when) = (change::extra_reads(event), what(outcome, event));
+    let most = change::extra_reads(event);
+    let when = what(outcome, event);
     let passing = event.after.effect.map_or(0.0, |effect| effect.passing.min(most));
     let saved = most - all;
-    let (all, most) = (whole(all), whole(most));
+    let all = whole(all);
+    let most = whole(most);
     let requests = if all == "1" { "request" } else { "requests" };
     let many = if all == most {
         format!("The database got {all} extra {requests}.")

@@ -109,14 +109,18 @@ fn of_change(outcome: &RunResult) -> Vec<&'static str> {
 
 /// Formats the main figures of the run and of its first changes as one table. Several changes get a column each.
 fn figures(outcome: &RunResult) -> String {
-    let (changes, names) = (of_changes(outcome), of_change(outcome));
-    let (all, shown) = (changes.columns.len(), changes.columns.len().min(CHANGES_MAX));
+    let changes = of_changes(outcome);
+    let names = of_change(outcome);
+    let all = changes.columns.len();
+    let shown = changes.columns.len().min(CHANGES_MAX);
     let mut table = Table::default();
     let mut legend = String::new();
     table.columns.push(if all > 1 { "run" } else { "" }.to_owned());
-    for (number, what) in (1..).zip(&changes.columns[..shown]).filter(|_| all > 1) {
-        table.columns.push(format!("change {number}"));
-        legend += &lines(&format!("Change {number}: {what}."), "");
+    if all > 1 {
+        for (number, what) in (1..).zip(&changes.columns[..shown]) {
+            table.columns.push(format!("change {number}"));
+            legend += &lines(&format!("Change {number}: {what}."), "");
+        }
     }
     let width = table.columns.len();
     let of_run = OF_RUN.iter().chain(&UNLESS_ZERO).filter_map(|name| {

@@ -95,7 +95,7 @@ pub(super) fn without_timeouts(outcome: &RunResult) -> Option<&str> {
     let caveat = outcome
         .caveat(Caveat::NoDelay)
         .or(outcome.caveat(Caveat::NoTimeouts));
-    caveat.filter(|_| outcome.simulated)
+    if outcome.simulated { caveat } else { None }
 }
 
 /// The misses without a reason, if they are many and no simulation has priced them.
@@ -215,7 +215,8 @@ pub(super) fn recovery(event: &EventSummary) -> Recovery {
 /// Of the changes that made the hit rate fall, the one with the lowest hit rate.
 pub(super) fn deepest_fall(outcome: &RunResult) -> Option<&EventSummary> {
     let falls = changes(outcome).into_iter().filter_map(|event| {
-        let (before, lowest) = (baseline(event)?, event.after.minimum?);
+        let before = baseline(event)?;
+        let lowest = event.after.minimum?;
         let has_fallen = event.cost() >= 1.0 && 1.0 - lowest >= FALL * (1.0 - before).max(1e-6);
         has_fallen.then_some((event, lowest))
     });
@@ -260,7 +261,8 @@ pub(super) fn peak(outcome: &RunResult) -> Option<Peak> {
 
 /// How long the run observed the effect of an event, and what ended that, such as `8 s` and `the run ended`.
 pub(super) fn observed(outcome: &RunResult, event: &EventSummary) -> (String, &'static str) {
-    let (run, changes) = (&outcome.measured.run, changes(outcome));
+    let run = &outcome.measured.run;
+    let changes = changes(outcome);
     let (end_seconds, end_get, end) = match changes.iter().find(|next| next.at_get > event.at_get) {
         Some(next) => (next.at_seconds, next.at_get, "the next change came"),
         None => (run.end_seconds, run.totals.gets, RUN_ENDED),
@@ -320,7 +322,8 @@ impl Cost {
         reason = "counts, saturating at 0"
     )]
     pub(crate) fn of(outcome: &RunResult) -> Self {
-        let (run, after) = (&outcome.measured.run.totals, outcome.measured.measured_totals());
+        let run = &outcome.measured.run.totals;
+        let after = outcome.measured.measured_totals();
         let event = outcome.measured.events.first();
         let balance = match is_unmeasured(outcome) {
             true => run.misses_by_reason.of_changes() as f64,

@@ -63,7 +63,8 @@ pub(super) fn junit(outcome: &RunResult) -> String {
         Verdict::Interrupted | Verdict::Broken | Verdict::WrongValues | Verdict::Unanswered
     );
     let case = |name: &str, end: ThresholdEnd, detail: &str| {
-        let (name, detail) = (escape(name), escape(detail));
+        let name = escape(name);
+        let detail = escape(detail);
         let inside = match end {
             ThresholdEnd::Held => String::new(),
             ThresholdEnd::Failed => format!("<failure message=\"{detail}\"/>"),

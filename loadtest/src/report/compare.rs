@@ -269,7 +269,8 @@ fn grave(run: &RunResult) -> Vec<String> {
 /// The notes of the runs that [`warnings`] does not have.
 pub(super) fn caveats(groups: &[Runs]) -> Vec<String> {
     gathered(groups, |run| {
-        let (mut notes, grave) = (notes(run), grave(run));
+        let mut notes = notes(run);
+        let grave = grave(run);
         notes.retain(|note| !grave.contains(note));
         notes
     })
@@ -345,7 +346,10 @@ fn figure(group: &Runs, phase: &str, metric: &Metric) -> Option<Figure> {
     let first = group.runs.first()?;
     let lasting = changes(first).into_iter().filter_map(|event| {
         let counts = metric.name == "passing_reads" && (phase.is_empty() || event.phase == phase);
-        let effect = event.after.effect.filter(|_| counts)?;
+        if !counts {
+            return None;
+        }
+        let effect = event.after.effect?;
         Some((effect.lost - effect.passing).max(0.0))
     });
     Some(Figure {
@@ -516,7 +520,8 @@ impl Limit {
         let change_text = change[1..].trim().replace('−', "-");
         let sign = if change_text.starts_with('-') { -1.0 } else { 1.0 };
         let size = quantity::of_metric(change_text.strip_prefix(['-', '+']).unwrap_or(&change_text));
-        let (number, is_relative) = (sign * size.ok_or_else(form)?, change_text.ends_with('%'));
+        let number = sign * size.ok_or_else(form)?;
+        let is_relative = change_text.ends_with('%');
         Ok(Self {
             phase: phase.to_owned(),
             metric: metric.ok_or_else(|| format!("--fail-on {text}: unknown metric `{name}`"))?,
@@ -690,7 +695,8 @@ impl Comparison {
     /// Rows in which a group differs from the baseline by more than noise.
     fn changes(&self, group: usize) -> impl Iterator<Item = (&Row, Change, Figure, Figure)> {
         self.rows.iter().filter_map(move |row| {
-            let (before, now) = (row.cells[0]?, row.cells[group]?);
+            let before = row.cells[0]?;
+            let now = row.cells[group]?;
             let change = change(row.metric, before, now);
             (change != Change::None).then_some((row, change, before, now))
         })
@@ -729,7 +735,8 @@ impl Comparison {
     fn sentence_of(&self, groups: &[Runs], group: usize) -> String {
         let name = &self.names[group];
         let differences = self.deciding_rows().filter_map(|row| {
-            let (before, now) = (row.cells[0]?, row.cells[group]?);
+            let before = row.cells[0]?;
+            let now = row.cells[group]?;
             let [old, new] = [before, now].map(|figure| row.metric.unit.text(figure.mean));
             let change = change(row.metric, before, now);
             (change != Change::None).then(|| {
@@ -959,13 +966,13 @@ impl Comparison {
             });
         }
         let mut moved = self.rows.iter().filter(|row| row.metric.name == "remapped");
-        match moved.find_map(|row| Some((row, row.best(&self.all())?))).filter(|_| self.names.iter().all(|name| name.contains("hash="))) {
-            Some((row, best)) => format!(
+        match moved.find_map(|row| Some((row, row.best(&self.all())?))) {
+            Some((row, best)) if self.names.iter().all(|name| name.contains("hash=")) => format!(
                 "Choose {} The hits are the same here, because the router migrates the items that move. To see the \
                  cost without migration, add `--set cluster.router.warm=false`.",
                 self.against_others(row, &best)
             ),
-            None => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
+            _ => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
                 .to_owned(),
         }
     }
@@ -1081,7 +1088,11 @@ impl Comparison {
             .filter(|row| !has_twin(row))
             .map(|row| {
                 let cells = row.cells.iter().enumerate().map(|(group, figure)| {
-                    let pair = row.cells[0].zip(*figure).filter(|_| group > 0);
+                    let pair = if group > 0 {
+                        row.cells[0].zip(*figure)
+                    } else {
+                        None
+                    };
                     Cell {
                         text: figure.map_or_else(|| "–".to_owned(), |figure| figure.text(row.metric.unit)),
                         note: pair.map_or_else(String::new, |(before, now)| {

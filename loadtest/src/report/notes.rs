@@ -7,12 +7,20 @@ use crate::program;
 /// Returns notes that explain why latencies or the forecast are missing from the report.
 #[must_use]
 pub(super) fn notes(outcome: &RunResult) -> Vec<String> {
-    let late = outcome.generator.late.as_ref().filter(|_| !outcome.simulated);
+    let late = if outcome.simulated {
+        None
+    } else {
+        outcome.generator.late.as_ref()
+    };
     let late = late.map(|why| format!("There are no latencies: {why}."));
     // A running cluster has no simulation, but the run counts the price of most of its events.
     let mut events = outcome.measured.events.iter();
     let is_estimated = events.any(|event| event.after.minimum.is_some() && event.after.effect.is_none());
-    let why = outcome.unpredictable.as_ref().filter(|_| is_estimated);
+    let why = if is_estimated {
+        outcome.unpredictable.as_ref()
+    } else {
+        None
+    };
     let estimate =
         why.map(|why| format!("Lost hits are an estimate, because the run cannot be simulated: {why}."));
     let notes = late.into_iter().chain(estimate);

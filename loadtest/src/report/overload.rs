@@ -6,7 +6,8 @@ use crate::number::{count, whole};
 /// `None` if the database has kept up.
 pub(super) fn sentence(outcome: &RunResult) -> Option<String> {
     let database = outcome.facts.database.as_ref()?;
-    let (reads, capacity) = (whole(database.peak_reads), whole(database.peak_capacity));
+    let reads = whole(database.peak_reads);
+    let capacity = whole(database.peak_capacity);
     let excess = match database.peak_reads > database.peak_capacity {
         true => format!("{reads} reads in one second, and its capacity is {capacity}"),
         false => format!("bursts above its capacity of {capacity} reads a second"),

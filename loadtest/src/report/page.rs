@@ -354,7 +354,9 @@ mod tests {
         ] {
             let mut outcome = Outcome::default();
             let totals = &mut outcome.measured.run.totals;
-            (totals.offered, totals.done, totals.errors) = (1_000, 1_000 - errors, errors);
+            totals.offered = 1_000;
+            totals.done = 1_000 - errors;
+            totals.errors = errors;
             outcome.measured.events = vec![EventSummary {
                 action: action.to_owned(),
                 ..EventSummary::default()

@@ -146,7 +146,7 @@ pub(super) fn of_phases(outcome: &RunResult) -> Table {
         }
         let value = |phase: &str, predicted| value(outcome, metric, &View::of(outcome, phase, predicted)?);
         let is_forecast = !metric.of_time && !outcome.simulated && !OF_LOAD.contains(&metric.name);
-        let forecast = |phase: &str| value(phase, true).filter(|_| is_forecast);
+        let forecast = |phase: &str| if is_forecast { value(phase, true) } else { None };
         let cells = names
             .iter()
             .map(|phase| cell(metric, value(phase, false), forecast(phase)));

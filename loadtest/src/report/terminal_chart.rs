@@ -52,8 +52,9 @@ fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
 fn smoothed(line: Vec<(i64, f64)>) -> Vec<(i64, f64)> {
     let together = line.len() / (WIDTH * DOTS.0);
     let (before, after) = line.split_at(line.partition_point(|point| point.0 < 0));
-    let Some((first, rest)) = after.split_first().filter(|_| together >= 2) else {
-        return line;
+    let (first, rest) = match after.split_first() {
+        Some((first, rest)) if together >= 2 => (first, rest),
+        _ => return line,
     };
     let mean = |points: &[(i64, f64)]| {
         let sum: f64 = points.iter().map(|point| point.1).sum();
@@ -159,7 +160,8 @@ pub(super) fn chart(usual: &[(&str, &RunResult)], ours: (&str, &RunResult)) -> S
 
 /// Draws the lower axis, with a mark and a label for each change.
 fn axis(outcome: &RunResult, gets: &Range<i64>) -> String {
-    let (mut axis, mut labels) = (['─'; WIDTH], [' '; WIDTH]);
+    let mut axis = ['─'; WIDTH];
+    let mut labels = [' '; WIDTH];
     let mut write = |text: &str, middle: usize| {
         let start = middle.saturating_sub(text.len() / 2).min(WIDTH - text.len());
         let room = &mut labels[start..start + text.len()];
@@ -207,7 +209,8 @@ fn cell(share: f64, cells: usize) -> usize {
 fn share_at(points: &[(i64, f64)], gets: &Range<i64>, place: f64) -> Option<f64> {
     let at = gets.start as f64 + place * (gets.end - gets.start) as f64;
     let next = points.iter().position(|point| point.0 as f64 >= at)?;
-    let ((from, low), (to, high)) = (*points.get(next.checked_sub(1)?)?, points[next]);
+    let (from, low) = *points.get(next.checked_sub(1)?)?;
+    let (to, high) = points[next];
     Some(low + (high - low) * (at - from as f64) / (to - from).max(1) as f64)
 }
 

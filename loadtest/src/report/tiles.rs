@@ -31,11 +31,12 @@ fn lost_hits(outcome: &RunResult) -> Option<Tile> {
     Some(Tile {
         figure: whole(lost.abs()),
         unit: Hits(lost).unit() + if change::is_late(outcome) { " (late)" } else { "" },
-        detail: change::simulated(outcome)
-            .filter(|_| change::is_late(outcome))
-            .map_or_else(String::new, |hits| {
+        detail: match change::simulated(outcome) {
+            Some(hits) if change::is_late(outcome) => {
                 format!("simulated: {}", Unit::Count.text(hits.0))
-            }),
+            }
+            _ => String::new(),
+        },
         ..Tile::default()
     })
 }

@@ -43,7 +43,9 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
     let is_estimate = evicted.count() as f64 > EVICTED * losses.len() as f64;
     let (mut fired, leaders) = run.world.with(|core, _| {
         for (loss, cause) in losses.iter().zip(&findings.causes) {
-            if let Some(reason) = cause.reason.filter(|_| !loss.has_failed) {
+            if let Some(reason) = cause.reason
+                && !loss.has_failed
+            {
                 core.recorder.explain(loss, reason);
             }
         }
@@ -79,7 +81,8 @@ pub(super) fn explain<W: World>(run: &mut Run<'_, W>) -> Vec<String> {
             on_error: run.scenario.workload.on_error,
         });
     }
-    (run.fired, run.is_explained) = (fired, true);
+    run.fired = fired;
+    run.is_explained = true;
     let is_priced = run.fired.iter().any(|fired| fired.price.is_some());
     let is_unknown = run.world.core().recorder.totals().unknown_misses() > 0;
     let remarks = [
@@ -160,10 +163,13 @@ fn place(
     findings: &Findings,
     recorder: &mut Recorder,
 ) -> (Vec<Fired>, Vec<Option<usize>>) {
-    let (mut all, mut leaders): (Vec<Fired>, Vec<Option<usize>>) = (Vec::new(), Vec::new());
+    let mut all: Vec<Fired> = Vec::new();
+    let mut leaders: Vec<Option<usize>> = Vec::new();
     let (_, phases) = recorder.spans();
-    // The periods that were added so far, and the end of the outages of the last event with a period.
-    let (mut added, mut outages_end) = (0, 0.0_f64);
+    // The periods that were added so far.
+    let mut added = 0;
+    // The end of the outages of the last event with a period.
+    let mut outages_end = 0.0_f64;
     for (notice, own) in events {
         let number = leaders.len();
         let fired = match (own, &notice) {
@@ -218,11 +224,12 @@ fn place(
             if notice.kind == Some(Kind::Outage) {
                 outages_end = outages_end.max(notice.until);
             }
-            leaders.push(
-                all.iter()
-                    .rposition(|fired| fired.epoch.is_some())
-                    .filter(|_| notice.kind.is_some()),
-            );
+            let leader = if notice.kind.is_some() {
+                all.iter().rposition(|fired| fired.epoch.is_some())
+            } else {
+                None
+            };
+            leaders.push(leader);
         }
     }
     (all, leaders)

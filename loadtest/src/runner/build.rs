@@ -187,7 +187,11 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
         sample,
         can_be_whole,
         site_bands,
-        warm_phase: scenario.warm_start().filter(|_| !is_too_large_to_warm),
+        warm_phase: if is_too_large_to_warm {
+            None
+        } else {
+            scenario.warm_start()
+        },
         item_len: item_len(&keys),
         advises: true,
         meter: None,
@@ -206,9 +210,11 @@ fn prepare_keys(scenario: &Scenario, purpose: Purpose) -> Result<Prepared, RunEr
 /// Cuts the values that no server stores to a size that the servers still refuse. Returns the size of their largest
 /// item.
 fn limit_sizes(trace: &mut Trace, scenario: &Scenario) -> Result<u32, TraceError> {
-    let behaviour = Behaviour::of(scenario)
-        .ok()
-        .filter(|_| scenario.cluster.mode != Mode::Attach);
+    let behaviour = if scenario.cluster.mode != Mode::Attach {
+        Behaviour::of(scenario).ok()
+    } else {
+        None
+    };
     let most = behaviour.map_or(ATTACHED_ITEM_BYTES_MAX, |behaviour| {
         behaviour.server.item_size_max_bytes
     });
@@ -405,11 +411,11 @@ pub(super) fn window_gets(scenario: &Scenario, prepared: &Prepared) -> u64 {
             ..
         }
     );
-    let rows = prepared
-        .rows
-        .as_ref()
-        .filter(|_| ends)
-        .map(|rows| rows.len() as u64);
+    let rows = if ends {
+        prepared.rows.as_ref().map(|rows| rows.len() as u64)
+    } else {
+        None
+    };
     if replayed
         && requests
             .into_iter()

@@ -189,7 +189,8 @@ impl<W: World> Run<'_, W> {
             Action::Network { node, delay, lasts } => {
                 let number = self.resolve(node, fired)?;
                 if let Some(delay) = delay {
-                    let (name, delay) = (&next.nodes[number].name, seconds(delay.0.as_secs_f64()));
+                    let name = &next.nodes[number].name;
+                    let delay = seconds(delay.0.as_secs_f64());
                     fired.label = Label::Text(format!("the network of {name} was delayed by {delay}"));
                 }
                 let passage = delay.map_or(Passage::Held, |delay| Passage::Delayed(delay.0));
@@ -535,16 +536,19 @@ impl<W: World> Run<'_, W> {
         });
         fired.epoch = epoch;
         let summary = &mut fired.summary;
-        (summary.at_seconds, summary.at_get) = (at as f64 / 1e9, gets);
+        summary.at_seconds = at as f64 / 1e9;
+        summary.at_get = gets;
         let first = self.fired.iter_mut().rfind(|first| first.epoch.is_some());
-        if let Some(first) = first.filter(|_| fired.overlaps) {
+        if let Some(first) = first
+            && fired.overlaps
+        {
             summary.baseline = None;
             let felt = summary.at_seconds - first.summary.at_seconds + fired.felt_after_seconds;
             first.felt_after_seconds = first.felt_after_seconds.max(felt);
             // Two changes may move the same keys, so their shares do not add up.
             if summary.remapped.is_some_and(|moved| moved > 0.0) {
                 let has_moved = first.summary.remapped.is_none_or(|moved| moved > 0.0);
-                first.summary.remapped = summary.remapped.filter(|_| !has_moved);
+                first.summary.remapped = if has_moved { None } else { summary.remapped };
             }
         }
     }

@@ -103,7 +103,8 @@ impl Herd {
     }
 
     fn add_to(&self, figures: &mut Figures, herd: &Totals) -> Option<()> {
-        let (misses, reads) = (herd.misses as f64, herd.backend_reads as f64);
+        let misses = herd.misses as f64;
+        let reads = herd.backend_reads as f64;
         let lowered = |rate: f64| (rate - misses / self.site_reads).max(0.0);
         let phase = &figures.events.get(self.event)?.phase;
         for span in figures
@@ -129,7 +130,9 @@ impl Herd {
         let event = figures.events[..=self.event]
             .iter_mut()
             .rfind(|event| event.after.minimum.is_some())?;
-        (event.first_1k, event.first_5k, event.first_20k) = (None, None, None);
+        event.first_1k = None;
+        event.first_5k = None;
+        event.first_20k = None;
         let after = &mut event.after;
         after.minimum = after.minimum.map(lowered);
         after.reads_max = after.reads_max.map(|share| share + reads / self.site_reads);

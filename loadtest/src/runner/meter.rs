@@ -88,10 +88,8 @@ impl Meter {
         if waited < BAR_AFTER {
             return;
         }
-        let (title, percent) = (
-            format!("simulation {}: {what}", shown.simulations),
-            (done * 100.0) as u64,
-        );
+        let title = format!("simulation {}: {what}", shown.simulations);
+        let percent = (done * 100.0) as u64;
         if shown.bar.is_some() || std::io::stderr().is_terminal() {
             let bar = shown.bar.get_or_insert_with(|| {
                 let style = ProgressStyle::with_template("{prefix:<30!} {bar:30} {percent:>3} %  {elapsed}");

@@ -152,7 +152,8 @@ pub(crate) async fn run_prepared(
     stage: &Stage,
 ) -> Result<RunResult, RunError> {
     let scenario = &*prepared.sized(site);
-    let (began, started_unix) = (clock::now(), clock::unix_now().as_secs());
+    let began = clock::now();
+    let started_unix = clock::unix_now().as_secs();
     let behaviour = Behaviour::of(scenario).map_err(|why| RunError::Outside {
         what: scenario.name.clone(),
         why,
@@ -163,7 +164,8 @@ pub(crate) async fn run_prepared(
     run.started_unix_seconds = clock::unix_now()
         .saturating_sub(Duration::from_nanos(run.world.now()))
         .as_secs();
-    let (mut predicted, mut evicts) = (Course::default(), None);
+    let mut predicted = Course::default();
+    let mut evicts = None;
     let unpredictable = match simulated {
         Ok((outcome, curves, course)) => {
             predicted = course;
@@ -203,9 +205,11 @@ pub(crate) async fn run_prepared(
     outcome.add_caveats(remarks);
     outcome.add_caveats(evicts);
     outcome.add_caveats(run.world.left_changed().await);
-    let (course, has_moved_cold) = (Course::of(&run), run.has_moved_cold);
+    let course = Course::of(&run);
+    let has_moved_cold = run.has_moved_cold;
     run.world.end(outcome.interrupted).await;
-    let (own_scenario, own_prepared) = (scenario.clone(), prepared.clone());
+    let own_scenario = scenario.clone();
+    let own_prepared = prepared.clone();
     let examined = tokio::task::spawn_blocking(move || {
         what_if::examine(&own_scenario, &own_prepared, &course, &predicted, &mut outcome);
         outcome
@@ -218,7 +222,8 @@ pub(crate) async fn run_prepared(
         }
     }
     if outcome.measured.metastable {
-        let (scenario, prepared) = (scenario.clone(), prepared.clone());
+        let scenario = scenario.clone();
+        let prepared = prepared.clone();
         let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));
         outcome.protected = simulation.await.map_err(|_panicked| RunError::Helper)?;
     }
@@ -234,7 +239,8 @@ async fn simulate_in_background(
     prepared: &Prepared,
     returns: Vec<Nanos>,
 ) -> Result<Simulation, RunError> {
-    let (scenario, prepared) = (scenario.clone(), prepared.clone());
+    let scenario = scenario.clone();
+    let prepared = prepared.clone();
     let simulation = tokio::task::spawn_blocking(move || simulated(&scenario, &prepared, returns));
     simulation.await.map_err(|_panicked| RunError::Helper)
 }
@@ -248,7 +254,8 @@ pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, Str
 }
 
 pub(crate) fn dry_run(scenario: &Scenario, prepared: &Prepared) -> Result<RunResult, String> {
-    let (began, sized) = (clock::now(), prepared.sized(scenario));
+    let began = clock::now();
+    let sized = prepared.sized(scenario);
     simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
         outcome.simulated = true;
         what_if::examine(&sized, prepared, &course, &Course::default(), &mut outcome);

@@ -22,7 +22,10 @@ pub(super) fn period(scenario: &Scenario) -> Option<Duration> {
     let is_paced = scenario.load.mode == Loop::Open && !scenario.replays();
     // The items of a warm start expire evenly.
     let has_waves = scenario.warm_start().is_none() || expires_all(scenario);
-    let ttl = scenario.workload.ttl.as_ref().filter(|_| is_paced && has_waves)?;
+    if !is_paced || !has_waves {
+        return None;
+    }
+    let ttl = scenario.workload.ttl.as_ref()?;
     let mix = ttl.mix.iter().map(|one| one.ttl);
     ttl.base.map(|base| base.0).into_iter().chain(mix).max()
 }

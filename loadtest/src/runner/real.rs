@@ -190,7 +190,8 @@ impl<'a> Real<'a> {
 
     /// Says what the run's own events leave changed on a cluster that it did not start.
     pub(super) async fn left_changed(&self) -> Option<String> {
-        let (first, (admin, _)) = (self.first_pool.as_ref()?, self.cluster.admin()?);
+        let first = self.first_pool.as_ref()?;
+        let (admin, _) = self.cluster.admin()?;
         match self.cluster.pool().await {
             Ok(now) => now
                 .way_back(first, &admin)
@@ -227,7 +228,8 @@ impl World for Real<'_> {
 
     async fn wait(&mut self, until: Nanos) {
         let timeout = Duration::from_nanos(until.saturating_sub(self.now())).min(TICK);
-        let (mut interrupt, began) = (self.stage.interrupt.clone(), clock::now());
+        let mut interrupt = self.stage.interrupt.clone();
+        let began = clock::now();
         tokio::select! {
             () = self.driver.attention() => {}
             () = tokio::time::sleep(timeout) => {}
@@ -237,7 +239,8 @@ impl World for Real<'_> {
     }
 
     async fn pause(&mut self, until: Nanos) {
-        let (mut interrupt, left) = (self.stage.interrupt.clone(), until.saturating_sub(self.now()));
+        let mut interrupt = self.stage.interrupt.clone();
+        let left = until.saturating_sub(self.now());
         if left > 0 {
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_nanos(left)) => {}
@@ -247,7 +250,8 @@ impl World for Real<'_> {
     }
 
     async fn owners(&self, fleet: &Fleet) -> Result<Arc<[u16]>, RunError> {
-        let (fleet, keys) = (fleet.clone(), Arc::clone(&self.keys));
+        let fleet = fleet.clone();
+        let keys = Arc::clone(&self.keys);
         // Hashing millions of keys is slow and must not block the load thread.
         let owners = tokio::task::spawn_blocking(move || fleet.owners(&keys)).await;
         Ok(owners.map_err(|_panicked| RunError::Helper)??)
@@ -324,7 +328,8 @@ impl World for Real<'_> {
 
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError> {
         let owners = Arc::clone(&self.driver.core().map().owners);
-        let (has_copies, mut scratch) = (fleet.replicas().is_some(), Vec::new());
+        let has_copies = fleet.replicas().is_some();
+        let mut scratch = Vec::new();
         let nodes = fleet.members().into_iter().map(|number| {
             let theirs = keys
                 .iter()

@@ -73,7 +73,8 @@ pub(crate) fn memory_bytes(recorded: &Recorded, is_cache_node: bool) -> Option<f
         false => server.memory + server.flash,
     };
     let memory = about.sum(usable) / about.servers.len() as f64;
-    let (used, items) = (about.sum(|server| server.used), about.sum(|server| server.items));
+    let used = about.sum(|server| server.used);
+    let items = about.sum(|server| server.items);
     // memcached needs more memory for the same items.
     let factor = match is_cache_node && about.is_memcached() && used > 0.0 {
         true => ((item_bytes(&recorded.trace.keys) + NODE_OVERHEAD_BYTES) * items / used).clamp(0.3, 1.0),
@@ -122,12 +123,8 @@ impl Start {
             .filter(|key| trace.keys.value_len(*key) <= value_len_max);
         let held = held.map(|key| {
             let (found, missed, _) = lives[key as usize];
-            let ttl = time_left(
-                &keys[key as usize],
-                found,
-                missed.filter(|_| !evicts && !*keeps_misses),
-                mix(key.into()),
-            );
+            let missed = if !evicts && !*keeps_misses { missed } else { None };
+            let ttl = time_left(&keys[key as usize], found, missed, mix(key.into()));
             Held {
                 key,
                 ttl,
@@ -265,7 +262,8 @@ impl Recording {
             .take(usize::try_from(totals.gets).ok()?)
             .filter(|hit| **hit)
             .count();
-        let (replayed, recorded) = (totals.hit_rate()?, hits as f64 / totals.gets as f64);
+        let replayed = totals.hit_rate()?;
+        let recorded = hits as f64 / totals.gets as f64;
         let allowed = ((1.0 - recorded) / 2.0).clamp(DIFFERENCE.0, DIFFERENCE.1);
         let difference = (replayed - recorded).abs();
         (difference > allowed && difference * totals.gets as f64 >= DIFFERENT_GETS_MIN).then(|| {
@@ -296,7 +294,8 @@ mod tests {
     #[test]
     fn the_replay_of_a_full_server_with_a_long_tail_hits_as_often_as_its_recording() {
         let mut server = Cache::empty(Capacity::Bytes(f64::from(16 << 20)));
-        let (popularity, mut random) = (Popularity::zipf(20_000, 0.8, 1).unwrap(), stream(1, "test", 0));
+        let popularity = Popularity::zipf(20_000, 0.8, 1).unwrap();
+        let mut random = stream(1, "test", 0);
         let name = |key: u64| format!("{key:016x}");
         let read = |_| {
             let key = name(popularity.draw(&mut random));
@@ -339,7 +338,8 @@ mod tests {
         );
         let scenario = from_text("full.toml", &text, &Overrides::default()).unwrap();
         let (outcome, ..) = simulated(&scenario, &prepare(&scenario).unwrap(), Vec::new()).unwrap();
-        let (replayed, recorded) = (outcome.measured.phases[1].totals.hits, hits(&gets[5_000..10_000]));
+        let replayed = outcome.measured.phases[1].totals.hits;
+        let recorded = hits(&gets[5_000..10_000]);
         assert!(
             replayed.abs_diff(recorded as u64) <= 75,
             "{replayed} hits, recorded {recorded}"

@@ -145,7 +145,8 @@ impl<'a, W: World> Run<'a, W> {
                 self.prepared.one_in()
             ));
         }
-        let (scenario, prepared) = (self.scenario, self.prepared);
+        let scenario = self.scenario;
+        let prepared = self.prepared;
         if prepared.warm_phase == Some(0) {
             self.start_warm().await;
         }
@@ -215,7 +216,10 @@ impl<'a, W: World> Run<'a, W> {
                 .position(|(time, request)| now >= *time || issued >= *request);
             let step = (0..self.later.len()).min_by_key(|place| self.later[*place].at);
             let step_at = step.map_or(Nanos::MAX, |place| self.later[place].at);
-            if let (Some(place), None) = (step.filter(|_| now >= step_at), due) {
+            if let Some(place) = step
+                && now >= step_at
+                && due.is_none()
+            {
                 let later = self.later.remove(place);
                 self.do_later(later).await;
                 continue;
@@ -295,7 +299,8 @@ impl<'a, W: World> Run<'a, W> {
         let hit_rate = self.world.with(|core, _| core.recorder.take_recent());
         let progress = {
             let core = self.world.core();
-            let (totals, last) = (core.recorder.totals(), core.recorder.series().last());
+            let totals = core.recorder.totals();
+            let last = core.recorder.series().last();
             let members = self.fleet.members();
             Progress {
                 elapsed: Duration::from_nanos(now),
@@ -329,7 +334,10 @@ impl<'a, W: World> Run<'a, W> {
 
     /// A mark for each event that the run has seen on a cluster of others, until the run has explained them.
     fn seen(&self) -> Vec<EventSummary> {
-        let Some(observations) = self.world.observations().filter(|_| !self.is_explained) else {
+        if self.is_explained {
+            return Vec::new();
+        }
+        let Some(observations) = self.world.observations() else {
             return Vec::new();
         };
         let mark = |notice: &Notice| EventSummary {
@@ -354,10 +362,8 @@ impl<'a, W: World> Run<'a, W> {
         if let Some(requests) = requests {
             return share(issued, requests);
         }
-        if let Some(planned) = self
-            .scenario
-            .planned_time()
-            .filter(|_| self.prepared.warm_phase == self.scenario.warm_start())
+        if let Some(planned) = self.scenario.planned_time()
+            && self.prepared.warm_phase == self.scenario.warm_start()
         {
             // The first row begins after the items of a warm start were stored.
             let core = self.world.core();
@@ -390,7 +396,8 @@ impl<'a, W: World> Run<'a, W> {
 
     /// Notes the servers as they are from the next get on. `began_get` is the first get during their change.
     pub(super) fn note_pool(&mut self, began_get: Option<u64>) {
-        let (members, from_get) = (self.fleet.members(), self.world.core().recorder.totals().gets);
+        let members = self.fleet.members();
+        let from_get = self.world.core().recorder.totals().gets;
         self.pools.push(Pool {
             from_get,
             began_get: began_get.unwrap_or(from_get),
@@ -555,7 +562,7 @@ fn summaries(fired: &[Fired], recorder: &Recorder, one_in: f64) -> Vec<EventSumm
         // Fewer servers may hit less for good.
         let is_over =
             summary.action == "remove_node" || matches!(summary.after.recovery, Recovery::After { .. });
-        awaited = baseline.filter(|_| !is_over);
+        awaited = if is_over { None } else { baseline };
         summary
     };
     fired.iter().map(summary).collect()

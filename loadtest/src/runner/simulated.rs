@@ -127,7 +127,8 @@ impl Simulated {
         // The client sends everything on one connection, and `Servers` picks the node.
         let mut core = lookaside(scenario, prepared, behaviour, &fleet, true)?;
         core.map_mut().lines.push(0..1);
-        let (server, router) = (&behaviour.server, behaviour.router.as_ref());
+        let server = &behaviour.server;
+        let router = behaviour.router.as_ref();
         let routed_bytes_max = router.map_or(u64::MAX, |router| router.max_item_size as u64);
         let mut servers = Servers {
             keys: Arc::clone(&prepared.keys),
@@ -332,10 +333,12 @@ impl Servers {
 
     /// Copies an item with the rest of its TTL. Returns whether the node `from` has it.
     fn copy(&mut self, key: u32, name: &[u8], from: usize, to: usize, at: f64) -> bool {
-        let Some(usage) = self.caches[from].usage(name, at).filter(|_| self.up[from]) else {
-            return false;
+        let usage = match self.caches[from].usage(name, at) {
+            Some(usage) if self.up[from] => usage,
+            _ => return false,
         };
-        let (size, left) = (self.size(key, name), self.seconds_left(key, at));
+        let size = self.size(key, name);
+        let left = self.seconds_left(key, at);
         self.caches[to].set(name, size, left, at);
         self.caches[to].take_over(name, usage, at);
         true
@@ -416,7 +419,9 @@ impl Servers {
         let Some(holders) = self.holders.take() else {
             return;
         };
-        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let keys = Arc::clone(&self.keys);
+        let at = seconds(now);
+        let mut scratch = Vec::new();
         let holds = |holders: &Holders, key| holders.of(key).any(|holder| holder == node);
         for key in shuffled((0..keys.len()).filter(|key| holds(&holders, *key))) {
             let name = keys.text(key, &mut scratch);
@@ -430,9 +435,10 @@ impl Servers {
 
     /// Deletes each key on the nodes that held it `before` a pool change, and hold it no longer.
     fn delete_former_replicas(&mut self, before: &Holders, now: Nanos) {
-        let (Some(holders), mut scratch) = (&self.holders, Vec::new()) else {
+        let Some(holders) = &self.holders else {
             return;
         };
+        let mut scratch = Vec::new();
         for key in 0..self.keys.len() {
             for node in before
                 .of(key)
@@ -449,7 +455,9 @@ impl Servers {
         if !self.routed {
             return;
         }
-        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let keys = Arc::clone(&self.keys);
+        let at = seconds(now);
+        let mut scratch = Vec::new();
         let moved = (0..keys.len()).filter(|key| old[*key as usize] != self.owners[*key as usize]);
         let moved = shuffled(moved);
         let held = (self.warm && !moved.is_empty()).then(|| self.held(&old, at));
@@ -493,7 +501,8 @@ impl Servers {
     /// `held` has the items from before the migration, when keys had the owners `old`.
     fn note_shortage(&mut self, old: &[u16], held: &[u32], at: f64) {
         let evicted = 1.0 - self.held(&self.owners, at).len() as f64 / held.len() as f64;
-        let (mut peaks, mut scratch) = (vec![0.0; self.caches.len()], Vec::new());
+        let mut peaks = vec![0.0; self.caches.len()];
+        let mut scratch = Vec::new();
         for &key in held {
             let size = self.size(key, self.keys.text(key, &mut scratch));
             let bytes = item_bytes(size.into(), !self.is_memcached) * self.counted_one_in() as f64;
@@ -509,7 +518,9 @@ impl Servers {
 
     /// Copies the items of replaced nodes to their successors, if the router does so.
     fn take_over(&mut self, now: Nanos) {
-        let (keys, at, mut scratch) = (Arc::clone(&self.keys), seconds(now), Vec::new());
+        let keys = Arc::clone(&self.keys);
+        let at = seconds(now);
+        let mut scratch = Vec::new();
         for (node, old) in std::mem::take(&mut self.replaced) {
             let from = self.caches.len();
             self.caches.push(old);
@@ -767,7 +778,7 @@ impl World for Simulated {
         self.servers.assign(owners, self.now.get());
         let before = std::mem::replace(&mut self.servers.holders, fleet.holders(&self.servers.keys));
         // In a cold change, a key survives only on those of its servers that stay.
-        let sources = before.as_ref().filter(|_| self.servers.warm);
+        let sources = if self.servers.warm { before.as_ref() } else { None };
         for node in fleet.members() {
             self.servers.refill(node, sources, self.now.get());
         }

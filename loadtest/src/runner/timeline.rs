@@ -65,7 +65,10 @@ pub(super) struct Price {
 
 impl Price {
     pub(super) fn apply(self, after: &mut After) {
-        let estimate = after.excess_misses.filter(|_| after.fell).unwrap_or(0.0);
+        let estimate = match after.excess_misses {
+            Some(misses) if after.fell => misses,
+            _ => 0.0,
+        };
         // The fall of the hit rate includes the failed gets.
         let estimate = (estimate - self.failed).max(0.0);
         let (misses, within) = self.misses.unwrap_or((estimate.round(), after.recovery));

@@ -30,7 +30,8 @@ const STEADY: &str = "Give the warm-up `until = \"steady\"`";
 impl<W: World> Run<'_, W> {
     /// The site of a scenario with generated requests.
     fn site(&self, rate: f64) -> Option<Site> {
-        let (popularity, item_len) = (self.prepared.popularity.as_ref()?, self.prepared.item_len);
+        let popularity = self.prepared.popularity.as_ref()?;
+        let item_len = self.prepared.item_len;
         Some(Site::of(
             self.scenario,
             self.behaviour,
@@ -62,7 +63,8 @@ impl<W: World> Run<'_, W> {
     pub(super) async fn pause_and_start_warm(&mut self) {
         self.drain().await;
         self.start_warm().await;
-        let (scenario, prepared) = (self.scenario, self.prepared);
+        let scenario = self.scenario;
+        let prepared = self.prepared;
         self.world
             .with(|core, now| core.resume(pace(scenario, prepared, now)));
     }
@@ -85,21 +87,29 @@ impl<W: World> Run<'_, W> {
             outcome.add_caveats(self.still_filling(outcome));
         }
         let why = scenario.steady_warm_up().and(why_not_warm(scenario));
-        outcome.add_caveats(why.filter(|_| self.prepared.recording.is_none()).map(|why| {
+        let why = if self.prepared.recording.is_none() {
+            why
+        } else {
+            None
+        };
+        outcome.add_caveats(why.map(|why| {
             format!("The run could not start warm, because {why}. So its warm-up waited for a steady hit rate, or for `max`.")
         }));
     }
 
     fn still_filling(&self, outcome: &Outcome) -> Option<Remark> {
-        let (run, scenario) = (&outcome.measured.run, self.scenario);
+        let run = &outcome.measured.run;
+        let scenario = self.scenario;
         let (gets, when) = measured_from(outcome)?;
         let rate = match scenario.load.mode {
             Loop::Open => scenario.load.rate,
             Loop::Closed => run.totals.offered as f64 / (run.end_seconds - run.start_seconds).max(1e-3),
         };
-        let Some(site) = self.site(rate).filter(|_| !scenario.ranks_by_writes()) else {
-            let [then, at_end] = first_reads(&outcome.windows, gets, run.totals.gets)?;
-            return (then > MORE_NEW_KEYS * at_end && then - at_end > DIFFERENCE.1).then(|| {
+        let site = match self.site(rate) {
+            Some(site) if !scenario.ranks_by_writes() => site,
+            _ => {
+                let [then, at_end] = first_reads(&outcome.windows, gets, run.totals.gets)?;
+                return (then > MORE_NEW_KEYS * at_end && then - at_end > DIFFERENCE.1).then(|| {
                 Caveat::StillFilling.with(&format!(
                     " {when}: {} of the reads were the first of their key, and {} at the end. Make the warm-up longer, \
                      or replay a file of `{} record`, which starts warm.",
@@ -108,6 +118,7 @@ impl<W: World> Run<'_, W> {
                     crate::program::name()
                 ))
             });
+            }
         };
         let allowed = (MORE_MISSES * site.miss_rate()).clamp(DIFFERENCE.0, DIFFERENCE.1);
         let lacking = site.lacking(gets as f64 / site.traffic.reads());

@@ -192,7 +192,8 @@ fn judge(run: &mut Figures, with: &Course, without: &[Stretch], baseline: Baseli
         Baseline::Unsettled => Pair::between(&with.stretches, without),
     };
     for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
-        let (gets, after) = (ends[0]..ends[1], &mut event.after);
+        let gets = ends[0]..ends[1];
+        let after = &mut event.after;
         pair.judge_back(gets.clone(), event.at_seconds, after);
         pair.judge_cost(
             gets,
@@ -379,7 +380,8 @@ fn for_changes(scenario: &Scenario) -> Vec<Candidate> {
     {
         let other = with(scenario, |other| {
             other.cluster.router = copying;
-            (other.cluster.copies, other.cluster.on_node_down) = (2, OnNodeDown::Miss);
+            other.cluster.copies = 2;
+            other.cluster.on_node_down = OnNodeDown::Miss;
         });
         candidates.push((RemedyKind::SecondCopy, Aim::Change, other));
     }
@@ -413,7 +415,11 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
     if periods::expires_all(scenario) {
         ttl.jitter = Some(ttl.jitter.unwrap_or(0.0).max(JITTER));
         // These win over a `--ttl-jitter` that the scenario gives its servers.
-        let share = ttl.jitter.filter(|_| scenario.cluster.node.program.is_none());
+        let share = if scenario.cluster.node.program.is_none() {
+            ttl.jitter
+        } else {
+            None
+        };
         let share = share.map(|share| format!("--ttl-jitter={:.1}%", share * 100.0));
         other
             .cluster
@@ -521,10 +527,8 @@ mod tests {
             let with = full(nodes, warm, &format!(r#"{{ at = "after+0s", do = "{action}" }}"#));
             let misses = |run: &Outcome| run.measured.run.totals.misses as f64;
             let difference = misses(&with) - misses(&full(nodes, warm, ""));
-            let (lost, card) = (
-                with.measured.events[0].after.effect.unwrap().lost,
-                end_card(&with),
-            );
+            let lost = with.measured.events[0].after.effect.unwrap().lost;
+            let card = end_card(&with);
             let card = card.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(
                 (lost - difference).abs() < 50.0,
@@ -597,7 +601,8 @@ mod tests {
                 r#"at = "after+6s", do = "replace_node", node = "node4""#,
             ],
         );
-        let (events, card) = (&outcome.measured.events, flowing(&outcome));
+        let events = &outcome.measured.events;
+        let card = flowing(&outcome);
         let lowest = events
             .iter()
             .filter_map(|event| event.after.minimum)
@@ -678,7 +683,8 @@ mod tests {
             let outcome = roomy("", events);
             let extra = outcome.measured.run.totals.backend_reads as f64 - unchanged;
             let view = View::of(&outcome, "after", false).unwrap();
-            let (told, card) = (find("extra_reads").unwrap().value(&view), flowing(&outcome));
+            let told = find("extra_reads").unwrap().value(&view);
+            let card = flowing(&outcome);
             assert!((told.unwrap() - extra).abs() < 30.0, "{extra}: {card}");
             assert!(card.contains(&format!("hits were lost when {words}.")), "{card}");
         }

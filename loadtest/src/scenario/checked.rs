@@ -122,7 +122,9 @@ pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
     let mut written = with_actions(root)?;
     let has_members = members::take(&mut written)?;
     let mut file: File = de::read(&written)?;
-    if let Some(cluster) = root.get("cluster").filter(|_| has_members) {
+    if let Some(cluster) = root.get("cluster")
+        && has_members
+    {
         members::apply(&mut file.cluster, cluster)?;
     }
     let places = Places(root);
@@ -188,7 +190,8 @@ fn with_actions(root: &Node) -> Result<Node> {
             );
             let count = is_repeated.then(|| item.take("count")).flatten();
             // The action does not know `count`, so it would not suggest it.
-            if let (true, Value::Table(rest)) = (is_repeated, &item.value)
+            if is_repeated
+                && let Value::Table(rest) = &item.value
                 && let Some(typo) = rest.iter().find(|entry| nearest(&entry.key, ["count"]).is_some())
             {
                 let message = format!("unknown key `{}` in [[event]]", typo.key);
@@ -250,7 +253,8 @@ fn events(
 ) -> Result<Vec<Event>> {
     let names = node_names(cluster, &entries);
     let mut events = Vec::with_capacity(entries.len());
-    let (mut members, mut removed) = (node_count(cluster), 0);
+    let mut members = node_count(cluster);
+    let mut removed = 0;
     for (number, entry) in entries.into_iter().enumerate() {
         let wrong = |key: &str, message: String, expected: String| {
             Diagnostic::new(&places.nth("event", number, key), message, expected)

@@ -74,11 +74,15 @@ fn open(name: &str) -> Result<Arc<Source>> {
 }
 
 fn directory_of(name: &str) -> PathBuf {
-    let directory = Path::new(name).parent().filter(|_| !name.starts_with("builtin:"));
+    let directory = if name.starts_with("builtin:") {
+        None
+    } else {
+        Path::new(name).parent()
+    };
     directory.map_or_else(PathBuf::new, Path::to_path_buf)
 }
 
-/// Parses a scenario and merges it over the one that it extends. Its paths are relative to `folder`.
+/// Parses a scenario and merges it over the one that it extends. Its paths are relative to `directory`.
 fn read_merged(source: &Arc<Source>, directory: &Path, depth: usize) -> Result<Node> {
     let mut node = tree::parse(source)?;
     let trace = node

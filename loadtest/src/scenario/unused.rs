@@ -5,7 +5,8 @@ use crate::document::tree::Node;
 
 /// Names each setting without effect, with the reason. Settings of built-in scenarios and presets do not count.
 pub(super) fn settings(root: &Node, scenario: &Scenario) -> Vec<String> {
-    let (cluster, workload) = (&scenario.cluster, &scenario.workload);
+    let cluster = &scenario.cluster;
+    let workload = &scenario.workload;
     let is_attached = cluster.mode == Mode::Attach;
     let is_closed = scenario.load.mode == Loop::Closed;
     let popularity = &workload.popularity;
@@ -71,15 +72,17 @@ pub(super) fn settings(root: &Node, scenario: &Scenario) -> Vec<String> {
         let written = paths.iter().filter(|path| is_written(root, path));
         found.extend(written.map(|path| format!("{path} ({why})")));
     }
-    for event in scenario.events.iter().filter(|_| is_written(root, "event")) {
-        let idle = match &event.action {
-            Action::Load { .. } if is_closed => "the event `load` (the replies set the pace)",
-            Action::StopNode { each: false, gap, .. } if !gap.0.is_zero() => {
-                "`gap` of stop_node (only with `each`)"
-            }
-            _ => continue,
-        };
-        found.push(idle.to_owned());
+    if is_written(root, "event") {
+        for event in &scenario.events {
+            let idle = match &event.action {
+                Action::Load { .. } if is_closed => "the event `load` (the replies set the pace)",
+                Action::StopNode { each: false, gap, .. } if !gap.0.is_zero() => {
+                    "`gap` of stop_node (only with `each`)"
+                }
+                _ => continue,
+            };
+            found.push(idle.to_owned());
+        }
     }
     found.dedup();
     found

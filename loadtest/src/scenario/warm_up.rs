@@ -29,14 +29,16 @@ impl Scenario {
     pub(crate) fn warm_start(&self) -> Option<usize> {
         let number = self.steady_warm_up()?;
         let lengths = self.phases[..number].iter().map(|phase| phase.length);
-        let (mut time, mut requests) = (0.0, 0.0);
+        let mut time = 0.0;
+        let mut requests = 0.0;
         for length in lengths.chain([self.settling(number)]) {
             let seconds = match length {
                 Length::Time(length) | Length::Steady(length) => length.as_secs_f64(),
                 Length::Requests(count) => count as f64 / self.load.rate,
                 Length::TraceEnd => return None,
             };
-            (time, requests) = (time + seconds, requests + seconds * self.load.rate);
+            time += seconds;
+            requests += seconds * self.load.rate;
         }
         let is_first = self.events.iter().all(|event| match (event.phase, event.offset) {
             (Some(phase), _) => phase > number,

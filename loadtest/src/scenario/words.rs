@@ -106,7 +106,8 @@ impl FromStr for TtlShare {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let read = text.split_once(':').and_then(|(ttl, share)| {
-            let (ttl, share) = (ttl.parse::<Time>().ok()?.0, quantity::share(share)?);
+            let ttl = ttl.parse::<Time>().ok()?.0;
+            let share = quantity::share(share)?;
             (ttl >= Duration::from_secs(1) && (0.0..=1.0).contains(&share)).then_some(Self { ttl, share })
         });
         read.ok_or_else(|| "expected TTL:SHARE, like 12h:0.07".to_owned())
@@ -122,7 +123,10 @@ impl FromStr for Bucket {
             .or(text.split_once(','))
             .and_then(|(keys, share)| {
                 let keys = quantity::any_count(keys).ok()?;
-                let share = quantity::share(share).filter(|_| !share.contains(','))?;
+                if share.contains(',') {
+                    return None;
+                }
+                let share = quantity::share(share)?;
                 (keys > 0 && (0.0..1e15).contains(&share)).then_some(Self { keys, share })
             });
         read.ok_or_else(|| "expected KEYS:SHARE, like 1000:0.7".to_owned())

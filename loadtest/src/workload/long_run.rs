@@ -135,7 +135,8 @@ impl Traffic {
 
     /// The chance that a key is present, if nothing is evicted.
     pub(crate) fn presence(&self, rates: Rates) -> f64 {
-        let (life, refills) = (self.life_beyond(rates, 0.0), self.refills(rates));
+        let life = self.life_beyond(rates, 0.0);
+        let refills = self.refills(rates);
         refills * life / (1.0 + (refills - rates.sets) * life)
     }
 

@@ -106,7 +106,8 @@ impl Popularity {
         let mut buckets: Vec<(u64, f64)> = buckets.to_vec();
         let each = |(keys, share): &(u64, f64)| share / *keys as f64;
         buckets.sort_by(|a, b| each(b).total_cmp(&each(a)));
-        let (mut first, mut up_to) = (0, 0.0);
+        let mut first = 0;
+        let mut up_to = 0.0;
         let slice = |(keys, share): (u64, f64)| {
             up_to += share / sum;
             first += keys;
@@ -190,7 +191,8 @@ impl Popularity {
             Ranks::Histogram(slices) => return slices.iter().map(|one| band(one.keys, one.share)).collect(),
             Ranks::Zipf { alpha, .. } => *alpha,
         };
-        let (mut bands, mut first) = (Vec::new(), 0);
+        let mut bands = Vec::new();
+        let mut first = 0;
         while first < self.keys {
             let keys = (first / BAND_RANKS).clamp(1, self.keys - first);
             let middle = first as f64 + (keys + 1) as f64 / 2.0;
@@ -209,7 +211,8 @@ impl Popularity {
     /// SHARDS-adj (Waldspurger et al., FAST 2015) corrects that afterwards. This sample has the right requests at every
     /// rank. Its first keys stand for fewer keys, so that no server gets much more than it does at the whole site.
     pub(crate) fn sample(&self, one_in: f64) -> Self {
-        let (mut ranks, mut shares) = (vec![0.0], vec![0.0]);
+        let mut ranks = vec![0.0];
+        let mut shares = vec![0.0];
         for band in self.bands() {
             ranks.push(ranks[ranks.len() - 1] + band.keys as f64);
             shares.push(shares[shares.len() - 1] + band.share);
@@ -324,7 +327,8 @@ impl Permutation {
 
     fn encrypt(&self, x: u64) -> u64 {
         let mask = (1_u64 << self.half_bits) - 1;
-        let (mut left, mut right) = (x >> self.half_bits, x & mask);
+        let mut left = x >> self.half_bits;
+        let mut right = x & mask;
         for key in self.keys {
             (left, right) = (right, left ^ (mix(right ^ key) & mask));
         }
@@ -360,7 +364,10 @@ mod tests {
             counts[usize::try_from(popularity.draw_rank(&mut random)).unwrap()] += 1;
         }
         let total: f64 = (0..keys).map(|rank| popularity.weight(rank)).sum();
-        let (mut chi, mut cells, mut observed, mut expected) = (0.0, 0_u32, 0.0, 0.0);
+        let mut chi = 0.0;
+        let mut cells = 0_u32;
+        let mut observed = 0.0;
+        let mut expected = 0.0;
         for (rank, count) in (0..keys).zip(&counts) {
             observed += f64::from(*count);
             expected += f64::from(draws) * popularity.weight(rank) / total;

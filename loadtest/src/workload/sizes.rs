@@ -98,8 +98,11 @@ impl Distribution {
             }),
             _ => None,
         };
-        read.filter(|_| amounts.iter().all(|amount| *amount >= 0.0 && amount.is_finite()))
-            .ok_or_else(|| NAMES.to_owned())
+        let are_valid = amounts.iter().all(|amount| *amount >= 0.0 && amount.is_finite());
+        match read {
+            Some(read) if are_valid => Ok(read),
+            _ => Err(NAMES.to_owned()),
+        }
     }
 
     /// Estimates the share of the samples that exceed `most`.
@@ -177,7 +180,8 @@ fn fb_value(random: &mut Random) -> f64 {
 )]
 pub fn draw_len(distribution: &Distribution, random: &mut Random, min: u32, max: u32) -> u32 {
     if let Distribution::Uniform { min: low, max: high } = *distribution {
-        let (low, high) = (low.max(0.0).round() as u32, high.max(0.0).round() as u32);
+        let low = low.max(0.0).round() as u32;
+        let high = high.max(0.0).round() as u32;
         return random.random_range(low..=high.max(low)).clamp(min, max);
     }
     draw(distribution, random)

@@ -111,7 +111,8 @@ impl Codec {
         };
         let word =
             |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes of a header"));
-        let (found_key, found_version) = (word(8), word(16));
+        let found_key = word(8);
+        let found_version = word(16);
         if word(0) != (u64::from(crc32fast::hash(&data[CRC_AT..])) << 32) | u64::from(MAGIC) {
             return Err(Mismatch::Damaged);
         }
@@ -259,7 +260,8 @@ mod tests {
 
     #[test]
     fn a_plain_codec_wants_no_flags_on_a_value_with_a_header_and_the_others_as_they_are() {
-        let (plain, full) = (Codec::plain(), Codec::new());
+        let plain = Codec::plain();
+        let full = Codec::new();
         assert_eq!(plain.flags(5, 9, 32), 0);
         assert_eq!(plain.check(5, 9, 0, &value(5, 9, 32)), Ok(9));
         assert!(plain.check(5, 9, full.flags(5, 9, 32), &value(5, 9, 32)).is_err());

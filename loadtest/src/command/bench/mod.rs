@@ -124,7 +124,8 @@ struct SetShare(f64);
 
 fn set_share(text: &str) -> Result<SetShare, String> {
     let numbers = text.split_once(':').and_then(|(sets, gets)| {
-        let (sets, gets) = (sets.parse::<u32>().ok()?, gets.parse::<u32>().ok()?);
+        let sets = sets.parse::<u32>().ok()?;
+        let gets = gets.parse::<u32>().ok()?;
         Some((f64::from(sets), f64::from(gets)))
     });
     numbers
@@ -184,16 +185,19 @@ impl BenchArgs {
         if let Some(server) = former.target(targets.is_empty()) {
             targets.insert(0, target(&server)?);
         }
-        let test_time = former.t.filter(|_| is_mutilate).unwrap_or(self.test_time);
+        let test_time = match former.t {
+            Some(seconds) if is_mutilate => seconds,
+            _ => self.test_time,
+        };
         let test_time = seconds("test-time", test_time)?;
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "floats saturate"
         )]
-        let threads = match former.t.filter(|_| !is_mutilate) {
-            Some(threads) => (threads as usize).clamp(1, 256),
-            None => self.threads.into(),
+        let threads = match former.t {
+            Some(threads) if !is_mutilate => (threads as usize).clamp(1, 256),
+            _ => self.threads.into(),
         };
         let connections = usize::from(self.clients);
         let slice = seconds("slice", self.slice)?;
@@ -228,12 +232,12 @@ impl BenchArgs {
             (None, Some(queries)) => Some(queries.div_ceil((threads * connections) as u64)),
             (None, None) => None,
         };
-        let depth = match self.data_size.filter(|_| is_mutilate && former.depth.is_none()) {
-            Some(depth) => Some(
+        let depth = match self.data_size {
+            Some(depth) if is_mutilate && former.depth.is_none() => Some(
                 u16::try_from(depth)
                     .map_err(|_too_deep| format!("-d {depth}: expected a depth of at most 65535"))?,
             ),
-            None => former.depth,
+            _ => former.depth,
         };
         let value_len = former.value_len()?.unwrap_or(if is_mutilate {
             200
@@ -340,7 +344,9 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
             return Err(BenchError::Load { target, errors, keys });
         }
     }
-    if let Some(sweep) = bench.sweep.filter(|_| bench.drives) {
+    if let Some(sweep) = bench.sweep
+        && bench.drives
+    {
         return sweep::drive(bench, &load_threads, sweep);
     }
     let mut result = BenchResult::new(bench);
@@ -368,10 +374,12 @@ fn slice(bench: &Bench, load_threads: &LoadThreads, number: usize, work: Work) -
     let pids = &bench.targets[number].pids;
     let of_all = |of: fn(u32) -> Option<u64>| {
         let sum = pids.iter().map(|pid| of(*pid)).sum::<Option<u64>>();
-        sum.filter(|_| !pids.is_empty())
+        if pids.is_empty() { None } else { sum }
     };
     let own = || procfs::cpu_nanos(std::process::id());
-    let (server_before, own_before, start) = (of_all(procfs::cpu_nanos), own(), crate::clock::now());
+    let server_before = of_all(procfs::cpu_nanos);
+    let own_before = own();
+    let start = crate::clock::now();
     let tally = load_threads.work(number, work)?;
     let elapsed = start.elapsed();
     let spent = |after: Option<u64>, before: Option<u64>| Some(after?.saturating_sub(before?));

@@ -308,7 +308,10 @@ impl BenchResult {
     }
 
     fn ratios(&self) -> Vec<Ratio> {
-        let Some((first, others)) = self.targets.split_first().filter(|_| !self.is_sweep) else {
+        if self.is_sweep {
+            return Vec::new();
+        }
+        let Some((first, others)) = self.targets.split_first() else {
             return Vec::new();
         };
         others

@@ -79,7 +79,8 @@ fn search<E>(
     if reached < below {
         return Ok(Some(peak));
     }
-    let (mut low, mut high) = (0.0, peak);
+    let mut low = 0.0;
+    let mut high = peak;
     let mut found = None;
     for _ in 0..TRIES_MAX {
         if high - low <= PRECISION * peak {
@@ -87,7 +88,8 @@ fn search<E>(
         }
         let rate = f64::midpoint(low, high);
         if drive(Some(rate))?.1 < below {
-            (low, found) = (rate, Some(rate));
+            low = rate;
+            found = Some(rate);
         } else {
             high = rate;
         }

@@ -120,10 +120,8 @@ fn memory(members: &[Member]) -> f64 {
 
 /// Describes a server to add: it runs the same program as the first server and has the fleet's mean memory.
 fn typical(fleet: &Fleet, name: &str) -> Member {
-    let (first, mean) = (
-        fleet.members[0].capacity,
-        memory(&fleet.members) / fleet.members.len() as f64,
-    );
+    let first = fleet.members[0].capacity;
+    let mean = memory(&fleet.members) / fleet.members.len() as f64;
     Member {
         name: name.to_owned(),
         capacity: first.times(mean / first.amount()),
@@ -137,7 +135,8 @@ pub(super) fn answer(
     planned: &Planned,
     database: Option<f64>,
 ) -> Result<String, NoForecast> {
-    let (members, count) = (planned.members(fleet), fleet.members.len() as f64);
+    let members = planned.members(fleet);
+    let count = fleet.members.len() as f64;
     let growth = memory(&members) / memory(&fleet.members);
     let progress = progress("computing", 12);
     let model = Model::fit_for(fleet, growth.max(2.0 * (count + 1.0) / count), &mut || {
@@ -228,7 +227,8 @@ impl Flows {
                 members.iter().map(|member| Server::new(&member.name)),
             ))
         };
-        let (old, new) = (placement(&fleet.members)?, placement(after)?);
+        let old = placement(&fleet.members)?;
+        let new = placement(after)?;
         let place_in =
             |members: &[Member], one: &Member| members.iter().position(|other| other.name == one.name);
         let stays = Vec::from_iter(
@@ -238,7 +238,8 @@ impl Flows {
                 .map(|member| place_in(after, member).is_some()),
         );
         let former = Vec::from_iter(after.iter().map(|member| place_in(&fleet.members, member)));
-        let (all, each) = (memory(&fleet.members), 1.0 / f64::from(PLACED_KEYS));
+        let all = memory(&fleet.members);
+        let each = 1.0 / f64::from(PLACED_KEYS);
         let mut servers = Vec::from_iter(
             fleet
                 .members
@@ -261,7 +262,8 @@ impl Flows {
 
     /// Says what the migration evicts, if the items take the share `filled` of the memory.
     fn shortage(&self, filled: f64) -> Option<String> {
-        let (mut evicted, mut needed) = (0.0, 1.0_f64);
+        let mut evicted = 0.0;
+        let mut needed = 1.0_f64;
         for [memory, held, taken] in &self.servers {
             let room = memory / filled;
             let peak = held.min(room) + taken;
@@ -290,9 +292,11 @@ fn behind_router(
     // a slab page to that size.
     let takes_page = fleet.filled.is_some() && !fleet.traffic.has_tiny_items();
     let mut left = members.to_vec();
-    for member in left.iter_mut().filter(|_| takes_page) {
-        if let Capacity::Slabs(bytes) = &mut member.capacity {
-            *bytes = (*bytes - PAGE_BYTES).max(PAGE_BYTES);
+    if takes_page {
+        for member in left.iter_mut() {
+            if let Capacity::Slabs(bytes) = &mut member.capacity {
+                *bytes = (*bytes - PAGE_BYTES).max(PAGE_BYTES);
+            }
         }
     }
     Ok(Forecast {
@@ -307,7 +311,8 @@ fn behind_router(
 
 /// Names the lasting effect of the change. If it has none, names the passing one.
 fn headline(fleet: &Fleet, planned: &Planned, forecast: &Forecast) -> String {
-    let (change, first) = (planned.describe(fleet), forecast.windows[0].hit_rate);
+    let change = planned.describe(fleet);
+    let first = forecast.windows[0].hit_rate;
     let [today, at_first, for_good] =
         [fleet.hit_rate, first, forecast.for_good].map(|rate| percent(Some(rate)));
     if for_good != today {

@@ -193,7 +193,8 @@ fn mark_recorded(fleet: &mut About, recording: &About) -> Result<(), String> {
         let server = server.ok_or_else(|| {
             format!("the recording is of `{name}`, which is none of --servers. Use that name, or leave out --servers")
         })?;
-        (server.is_recorded, server.lost) = (true, recorded.lost);
+        server.is_recorded = true;
+        server.lost = recorded.lost;
         server.hidden_deletes = recorded.hidden_deletes * server.gets / recorded.gets.max(1.0);
     }
     Ok(())
@@ -203,7 +204,8 @@ impl Evidence {
     /// Converts the statistics and requests into the forecast model's `Fleet`, and adds warnings about their
     /// quality.
     pub(super) fn fleet(&mut self) -> Result<Fleet, String> {
-        let (about, rows) = (&self.about, self.trace.rows.len());
+        let about = &self.about;
+        let rows = self.trace.rows.len();
         let lost = about.sum(|server| if server.is_recorded { server.lost } else { 0.0 });
         if lost * about.keep > LOST_MAX * rows as f64 {
             return Err(format!(
@@ -213,7 +215,8 @@ impl Evidence {
                 whole(rows as f64)
             ));
         }
-        let (gets, items) = (about.sum(|server| server.gets), about.sum(|server| server.items));
+        let gets = about.sum(|server| server.gets);
+        let items = about.sum(|server| server.items);
         if gets * about.recorded_share(|server| server.gets) < 1.0 || gets < 1.0 {
             return Err("the servers get no reads at the moment, so they have no hit rate".to_owned());
         }
@@ -223,7 +226,8 @@ impl Evidence {
         let mut traffic = self
             .traffic()
             .ok_or_else(|| format!("{rows} requests say too little"))?;
-        (traffic.replicas, traffic.layout) = (self.replicas, self.layout);
+        traffic.replicas = self.replicas;
+        traffic.layout = self.layout;
         let size = |server: &Server| server.memory + server.flash;
         let member = |server: &Server| Member {
             name: server.name.clone(),
@@ -316,10 +320,8 @@ impl Evidence {
         let [first, second, third, last] = quarters[..] else {
             return None;
         };
-        let (lowest, highest) = (
-            first.min(second).min(third).min(last),
-            first.max(second).max(third).max(last),
-        );
+        let lowest = first.min(second).min(third).min(last);
+        let highest = first.max(second).max(third).max(last);
         let is_moving =
             (first + second - third - last).abs() / 2.0 > DRIFT_MAX.0 || highest - lowest > DRIFT_MAX.1;
         is_moving.then(|| {

@@ -106,7 +106,9 @@ impl Layouts {
         fleet: &Fleet,
         planned: Option<&Planned>,
     ) -> Result<Self, NoForecast> {
-        let (machines, replicas, asked) = (fleet.members.len(), fleet.traffic.replicas, planned.map(asked));
+        let machines = fleet.members.len();
+        let replicas = fleet.traffic.replicas;
+        let asked = planned.map(asked);
         let progress = progress("computing", 16);
         let reach = asked.map_or(2.0, |(_, factor)| factor.max(2.0));
         let model = Model::fit_for(fleet, reach, &mut || progress.inc(1))?;

@@ -94,7 +94,8 @@ impl ForecastCommand {
             .ask("For servers without a router, list them with --servers");
         let pool = pool.map_err(failed)?;
         if let Some(why) = &pool.no_rows {
-            let (name, servers) = (crate::program::name(), pool.servers.join(","));
+            let name = crate::program::name();
+            let servers = pool.servers.join(",");
             return Err(failed(format!(
                 "{why}. To watch the servers instead: {name} forecast --servers {servers}"
             )));

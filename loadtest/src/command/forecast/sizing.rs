@@ -133,7 +133,8 @@ impl Sizing<'_> {
     }
 
     fn headline(&self) -> String {
-        let (fleet, servers) = (self.fleet, self.fleet.members.len());
+        let fleet = self.fleet;
+        let servers = self.fleet.members.len();
         format!(
             "{} of reads hit on {servers} {} with {}. They got {} reads a second during {}.",
             percent(Some(fleet.hit_rate)),
@@ -185,10 +186,13 @@ impl Sizing<'_> {
         let is_enough = |hit_rate: f64| 1.0 - hit_rate <= (MARGIN * misses).max(misses + NEGLIGIBLE);
         let smaller = curve.iter().rev().skip_while(|(memory, _)| *memory >= 1.0);
         let end = SHRINK_MAX.max(self.model.least_memory());
-        let (mut enough, mut too_small, mut search) = (1.0_f64, end, Search::EndOfRange);
+        let mut enough = 1.0_f64;
+        let mut too_small = end;
+        let mut search = Search::EndOfRange;
         for &(memory, hit_rate) in smaller {
             if !is_enough(hit_rate) {
-                (too_small, search) = (memory, Search::FoundLimit);
+                too_small = memory;
+                search = Search::FoundLimit;
                 break;
             }
             enough = memory;
@@ -198,7 +202,8 @@ impl Sizing<'_> {
             if is_enough(self.hit_rate(middle)?) {
                 enough = middle;
             } else {
-                (too_small, search) = (middle, Search::FoundLimit);
+                too_small = middle;
+                search = Search::FoundLimit;
             }
         }
         Ok((enough, search))
@@ -251,7 +256,8 @@ impl Sizing<'_> {
     /// Describes what losing the busiest server costs. `half` is the hit rate with half the memory, which
     /// equals that of storing each item twice.
     fn loss(&self, half: f64, database: Option<f64>) -> Result<String, PlacementError> {
-        let (fleet, about) = (self.fleet, &self.evidence.about);
+        let fleet = self.fleet;
+        let about = &self.evidence.about;
         let servers = about.servers.iter().enumerate();
         let (number, busiest) = servers
             .max_by(|one, other| one.1.hits.total_cmp(&other.1.hits))
@@ -340,9 +346,11 @@ impl Sizing<'_> {
                 .map(str::to_owned)
                 .to_vec(),
         ];
-        let (mut other_memory, mut others) = (all_memory, all);
+        let mut other_memory = all_memory;
+        let mut others = all;
         for prefix in names {
-            let (memory, reads) = (memory_of(prefix), reads_of(prefix));
+            let memory = memory_of(prefix);
+            let reads = reads_of(prefix);
             other_memory = other_memory.zip(memory).map(|(rest, part)| rest - part);
             others = (others.0 - reads.0, others.1 - reads.1);
             rows.push(row(prefix, memory, reads));
@@ -381,7 +389,8 @@ impl Sizing<'_> {
             })?;
             // A cache-node fits more items than memcached, so mark its hit rate as extrapolated if that of 10
             // % more memory is.
-            let (mark, rate) = (self.mark(1.1), percent(Some(rates[0])));
+            let mark = self.mark(1.1);
+            let rate = percent(Some(rates[0]));
             let same = format!(
                 "With the same memory, {mark}{rate}: the database gets {}.",
                 usual(fleet).words(rates[0])

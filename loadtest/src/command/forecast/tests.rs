@@ -19,7 +19,8 @@ use crate::workload::trace::{self, Op, Trace};
 /// Two memcacheds of different sizes that evict nothing. Clients read 2,000 keys of `user:`, and every tenth get is of
 /// a new key of `page:`.
 fn evidence() -> Evidence {
-    let (mut text, mut seen) = (trace::HEADER.to_owned(), Vec::new());
+    let mut text = trace::HEADER.to_owned();
+    let mut seen = Vec::new();
     for get in 0..10_000 {
         let (key, found, group) = match get % 10 {
             0 => (10_000 + get, Found::Filled, 2),
@@ -117,7 +118,8 @@ fn a_change_without_a_lasting_effect_is_not_compared_with_itself() {
 fn the_warning_about_extrapolated_figures_names_the_time_that_the_largest_memory_needs() {
     let mut evidence = evidence();
     for server in &mut evidence.about.servers {
-        (server.memory, server.evictions) = (2e6, 500.0);
+        server.memory = 2e6;
+        server.evictions = 500.0;
     }
     let fleet = evidence.fleet().unwrap();
     let model = Model::fit_for(&fleet, 4.0, &mut || {}).unwrap();
@@ -165,7 +167,10 @@ fn a_model_that_is_far_from_the_servers_gives_a_reason_and_no_figures() {
     let mut evidence = evidence();
     // All keys would fit many times over, but the servers evict and miss most reads.
     for server in &mut evidence.about.servers {
-        (server.memory, server.evictions, server.hits, server.items) = (32e6, 4_000.0, 1_000.0, 200.0);
+        server.memory = 32e6;
+        server.evictions = 4_000.0;
+        server.hits = 1_000.0;
+        server.items = 200.0;
     }
     let fleet = evidence.fleet().unwrap();
     for answer in [
@@ -245,7 +250,8 @@ fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
     let mut expiries = HashMap::new();
     run(&mut expiries, 0..40_000);
     let recorded = run(&mut expiries, 40_000..60_000);
-    let (mut text, mut evidence) = (trace::HEADER.to_owned(), evidence());
+    let mut text = trace::HEADER.to_owned();
+    let mut evidence = evidence();
     evidence.seen.clear();
     for (row, &(key, is_hit)) in (0..).zip(&recorded) {
         trace::write_row(
@@ -262,8 +268,10 @@ fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
     evidence.trace = Trace::of("recording", text.as_bytes()).unwrap();
     let items = expiries.values().filter(|expiry| **expiry > 60_000).count() as f64;
     for server in &mut evidence.about.servers {
-        (server.items, server.used) = (items / 2.0, items * 100.0);
-        (server.gets, server.hits) = (10_000.0, hits(&recorded) / 2.0);
+        server.items = items / 2.0;
+        server.used = items * 100.0;
+        server.gets = 10_000.0;
+        server.hits = hits(&recorded) / 2.0;
     }
     let mut halved = expiries.clone();
     halved.retain(|key, _| mix(*key).is_multiple_of(2));
@@ -271,7 +279,8 @@ fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
     let fleet = evidence.fleet().unwrap();
     let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
     let first = model.windows(&Change::Restart(0)).unwrap()[0];
-    let (lost, really) = ((fleet.hit_rate - first.hit_rate) * 1_000.0, unchanged - changed);
+    let lost = (fleet.hit_rate - first.hit_rate) * 1_000.0;
+    let really = unchanged - changed;
     assert!(
         first.until == 1_000.0 && (lost - really).abs() < really / 3.0,
         "{lost} in {first:?}, really {really}"
@@ -299,9 +308,12 @@ fn a_forecast_says_whether_the_database_can_take_it() {
 #[test]
 fn a_recording_of_members_gets_the_table_of_layouts() {
     let mut evidence = evidence();
-    (evidence.replicas, evidence.layout) = (2, Layout::Members);
+    evidence.replicas = 2;
+    evidence.layout = Layout::Members;
     for server in &mut evidence.about.servers {
-        (server.memory, server.used, server.items) = (8e6, 3.6e6, 3_000.0);
+        server.memory = 8e6;
+        server.used = 3.6e6;
+        server.items = 3_000.0;
     }
     let fleet = evidence.fleet().unwrap();
     let layouts = super::Layouts::of_recording(&evidence, &fleet, Some(&Planned::Memory(0.15))).unwrap();

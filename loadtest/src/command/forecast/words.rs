@@ -41,10 +41,8 @@ pub(super) fn usual(fleet: &Fleet) -> Usual {
 
 /// The table of `resize`, with a row for each forecast.
 pub(super) fn survival(fleet: &Fleet, database: Option<f64>, rows: &[(String, &Forecast)]) -> Survival {
-    let (mut table, rate) = (
-        Survival::new(usual(fleet), database),
-        fleet.traffic.gets_per_second(),
-    );
+    let mut table = Survival::new(usual(fleet), database);
+    let rate = fleet.traffic.gets_per_second();
     let is_low =
         |hit_rate: f64| fleet.hit_rate - hit_rate > (BACK * (1.0 - fleet.hit_rate)).max(Usual::MISSES_MIN);
     for (name, Forecast { windows, for_good }) in rows {

@@ -93,7 +93,8 @@ fn in_own_directory(args: &PlaygroundArgs) -> Result<(), String> {
 async fn until_a_signal(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let listen = |kind| signal(kind).map_err(|error| error.to_string());
     let mut interrupt = listen(SignalKind::interrupt())?;
-    let (mut terminate, mut hangup) = (listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut hangup = listen(SignalKind::hangup())?;
     tokio::select! {
         ended = work => ended,
         _ = interrupt.recv() => Ok(()),
@@ -123,11 +124,9 @@ async fn play(args: &PlaygroundArgs, directory: &Path, processes: &mut Vec<Proce
         processes.push(start_server(name, 0).await?);
     }
     let servers: Vec<SocketAddr> = processes.iter().map(|process| process.address).collect();
-    let (port, admin, state) = (
-        args.port.to_string(),
-        args.admin.to_string(),
-        directory.join("state"),
-    );
+    let port = args.port.to_string();
+    let admin = args.admin.to_string();
+    let state = directory.join("state");
     let pool = named(&servers)[..IN_POOL].join(",");
     let options = [
         "-p",
@@ -141,7 +140,8 @@ async fn play(args: &PlaygroundArgs, directory: &Path, processes: &mut Vec<Proce
     ];
     processes.push(start("router", "router", &options).await?);
     let (router, nodes) = processes.split_last_mut().expect("just added");
-    let (clients, admin) = (router.address, router.admin.unwrap_or(args.admin));
+    let clients = router.address;
+    let admin = router.admin.unwrap_or(args.admin);
     // The commands must not reach the router that the environment names.
     let is_default = admin.to_string() == ADMIN && std::env::var_os("HEARTH_ROUTER").is_none();
     let option = if is_default {
@@ -190,7 +190,8 @@ fn welcome(
     pid: u32,
     option: &str,
 ) -> String {
-    let (named, program) = (named(servers), super::typed_name());
+    let named = named(servers);
+    let program = super::typed_name();
     format!(
         "\
 A cluster with light traffic runs on this machine. Ctrl-C ends it.

@@ -61,7 +61,8 @@ const SKEW: f64 = 0.7;
 
 /// Sends requests until the future is dropped. After an error, it connects again.
 pub(super) async fn send(router: SocketAddr) {
-    let (mut random, mut is_filled) = (stream(1, "playground", 0), false);
+    let mut random = stream(1, "playground", 0);
+    let mut is_filled = false;
     loop {
         // Users may stop servers to see what happens, so errors are expected.
         let _error = browse(router, &mut random, &mut is_filled).await;
@@ -72,16 +73,18 @@ pub(super) async fn send(router: SocketAddr) {
 async fn browse(router: SocketAddr, random: &mut Random, is_filled: &mut bool) -> io::Result<()> {
     let mut connection = cluster::connect(router).await?;
     // The shop has run for a while, so its cache begins warm.
-    for kind in KINDS.iter().filter(|_| !*is_filled) {
-        for rank in 1..=kind.keys {
-            let ttl_seconds = kind.ttl_seconds.min(1 + rank % kind.ttl_seconds.max(1));
-            store(
-                &mut connection,
-                &format!("{}:{rank}", kind.prefix),
-                ttl_seconds,
-                kind.value_len,
-            )
-            .await?;
+    if !*is_filled {
+        for kind in KINDS.iter() {
+            for rank in 1..=kind.keys {
+                let ttl_seconds = kind.ttl_seconds.min(1 + rank % kind.ttl_seconds.max(1));
+                store(
+                    &mut connection,
+                    &format!("{}:{rank}", kind.prefix),
+                    ttl_seconds,
+                    kind.value_len,
+                )
+                .await?;
+            }
         }
     }
     *is_filled = true;

@@ -30,17 +30,16 @@ pub(super) fn verdict(calculation: &Calculation<'_>) -> String {
     let after = |lost: f64| site.hit_rate * memory.kept.min(1.0 - lost);
     let is_too_much = |hit_rate: f64| table.spare(hit_rate).is_some_and(|spare| spare < 0.0);
     let load = |hit_rate: f64| {
-        let (then, usual) = (
-            reads((1.0 - hit_rate) * site.reads),
-            reads((1.0 - site.hit_rate) * site.reads),
-        );
+        let then = reads((1.0 - hit_rate) * site.reads);
+        let usual = reads((1.0 - site.hit_rate) * site.reads);
         match args.dashboard.database {
             Some(capacity) => format!("{then} reads a second, and can take {}", reads(capacity)),
             None if then == usual => format!("its usual {usual} reads a second"),
             None => format!("{then} reads a second instead of {usual}"),
         }
     };
-    let (warm, cold) = (after(memory.evicted), after(calculation.lost()));
+    let warm = after(memory.evicted);
+    let cold = after(calculation.lost());
     let restart = site.hit_rate * (1.0 - calculation.lost_in_restart(1, args.from));
     if is_too_much(site.hit_rate) {
         let usual = load(site.hit_rate);
@@ -88,7 +87,8 @@ fn in_steps(calculation: &Calculation<'_>, steps: Option<Steps>, all: u64) -> St
     else {
         return "not even one server is safe".to_owned();
     };
-    let (some, pause) = (servers(step), time(pause_seconds));
+    let some = servers(step);
+    let pause = time(pause_seconds);
     match calculation.replicas {
         _ if all == 1 => "in one step".to_owned(),
         _ if step == all => format!("{some} in one step"),
@@ -113,13 +113,15 @@ fn cold(calculation: &Calculation<'_>) -> String {
 }
 
 fn restarts(calculation: &Calculation<'_>) -> String {
-    let (from, to) = (calculation.args.from, calculation.args.to);
+    let from = calculation.args.from;
+    let to = calculation.args.to;
     let advice = |all, kept| match calculation.restart_steps(all, kept) {
         // Whatever the database can take, this would lose sessions and locks.
         Some(steps) if (2..=steps.servers).contains(&calculation.replicas) => IN_TURN.to_owned(),
         steps => in_steps(calculation, steps, all),
     };
-    let (today, then) = (advice(from, 1.0), advice(to, calculation.memory.kept));
+    let today = advice(from, 1.0);
+    let then = advice(to, calculation.memory.kept);
     match to < from && then != today {
         true => format!("{today}; after the resize, {then}"),
         false => today,
@@ -160,7 +162,7 @@ fn decisions(calculation: &Calculation<'_>) -> Vec<(&'static str, String)> {
                 .is_none()
                 .then(|| "add --database with the reads a second that it can take".to_owned()),
         ),
-        ("Memory", memory.gain.clone().filter(|_| memory.is_full)),
+        ("Memory", if memory.is_full { memory.gain.clone() } else { None }),
         (
             "Replicas",
             calculation

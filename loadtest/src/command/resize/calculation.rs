@@ -60,7 +60,9 @@ pub(super) fn servers(number: u64) -> String {
 
 impl<'a> Calculation<'a> {
     pub(super) fn new(args: &'a ResizeArgs, site: Dashboard) -> Result<Self, String> {
-        let (from, to, replicas) = (args.from, args.to, args.copies.unwrap_or(1));
+        let from = args.from;
+        let to = args.to;
+        let replicas = args.copies.unwrap_or(1);
         let replicas = args.checked_replicas(replicas, &format!("--copies {replicas}"))?;
         if site
             .busiest
@@ -128,7 +130,8 @@ impl<'a> Calculation<'a> {
 
     /// The share of the hits that a cold change loses.
     fn lost_hits(&self, spread: &Spread, from: u64, to: u64) -> f64 {
-        let (keys, some) = (self.lost_items(spread, from, to), from.abs_diff(to));
+        let keys = self.lost_items(spread, from, to);
+        let some = from.abs_diff(to);
         let lost = match to > from && self.replicas == 1 {
             true => self.site.lost_to_new_servers(keys, some, self.args.from),
             false => self.site.lost_hits(keys, some, self.args.from),
@@ -184,7 +187,9 @@ impl<'a> Calculation<'a> {
 
     /// `names` has the name of each cold row.
     fn add_change(&mut self, names: &[String]) {
-        let (from, to, kept) = (self.args.from, self.args.to, self.memory.kept);
+        let from = self.args.from;
+        let to = self.args.to;
+        let kept = self.memory.kept;
         self.table.above.splice(0..0, self.memory.room.clone());
         self.add_row(
             format!("{from} to {to}, warm with Hearth"),
@@ -198,7 +203,8 @@ impl<'a> Calculation<'a> {
     }
 
     fn add_restarts(&mut self) {
-        let (all, replicas) = (self.args.from, self.replicas);
+        let all = self.args.from;
+        let replicas = self.replicas;
         self.add_row(
             "one server restarts empty".to_owned(),
             self.lost_in_restart(1, all),
@@ -225,8 +231,11 @@ impl<'a> Calculation<'a> {
     /// A step is priced beside the fewest servers, where a consistent hash loses most. If the hash moves keys between
     /// the servers that stay, a small step loses no less than the whole change.
     pub(super) fn cold_steps(&self, spread: &Spread) -> Option<Steps> {
-        let (from, to, kept) = (self.args.from, self.args.to, self.memory.kept);
-        let (all, fewest) = (from.abs_diff(to), from.min(to));
+        let from = self.args.from;
+        let to = self.args.to;
+        let kept = self.memory.kept;
+        let all = from.abs_diff(to);
+        let fewest = from.min(to);
         let is_bearable = self.table.spare(self.site.hit_rate * kept)? >= 0.0;
         if all == 0 || !is_bearable {
             return None;
@@ -278,7 +287,9 @@ impl<'a> Calculation<'a> {
     }
 
     fn advice(&self) -> Vec<String> {
-        let (from, to, mut advice) = (self.args.from, self.args.to, Vec::new());
+        let from = self.args.from;
+        let to = self.args.to;
+        let mut advice = Vec::new();
         advice.extend((from != to).then(|| self.warm_advice()));
         advice.extend(self.order_advice());
         advice.extend(self.replica_advice());
@@ -301,13 +312,15 @@ impl<'a> Calculation<'a> {
             replicas => format!("{replicas} servers that stay down keep the database at its worst figure."),
         });
         advice.push("A cache that is filled only by writes does not recover by itself.".to_owned());
-        advice.extend(self.site.ttl_seconds.filter(|_| self.site.has_waves()).map(|ttl| {
-            format!(
-                "Items that are refilled together expire together, so a second wave of misses follows after {}. \
+        if let Some(ttl) = self.site.ttl_seconds
+            && self.site.has_waves()
+        {
+            advice.push(format!(
+"Items that are refilled together expire together, so a second wave of misses follows after {}. \
                  TTL jitter spreads it.",
                 time(ttl)
-            )
-        }));
+            ));
+        }
         advice.extend(self.memory.gain.clone());
         advice.push(self.assumptions());
         advice.push(format!("For your own traffic: {} forecast", program::name()));
@@ -340,7 +353,8 @@ impl<'a> Calculation<'a> {
 
     /// What the replicas need, and what a stopped machine costs if servers evict. `None` without replicas.
     pub(super) fn replica_advice(&self) -> Option<String> {
-        let (need, site) = (self.memory.replicas.as_ref()?, &self.site);
+        let need = self.memory.replicas.as_ref()?;
+        let site = &self.site;
         let lost = match self.memory.is_full {
             true => self.lost_with_last_replicas(self.args.from),
             false => site.lost_with_last_replicas(self.replicas, self.args.from),
@@ -382,7 +396,9 @@ impl<'a> Calculation<'a> {
         );
         for Cold { name, spread } in &self.cold[1..] {
             let movement = spread.movement(self.args.from, self.args.to);
-            if let Some(peak) = movement.peak.filter(|_| movement.is_exchange) {
+            if let Some(peak) = movement.peak
+                && movement.is_exchange
+            {
                 text += &format!(
                     " With {name}, servers need room for {} more items meanwhile.",
                     percent_more(peak)
@@ -394,7 +410,9 @@ impl<'a> Calculation<'a> {
 
     /// Advice for a hash that places keys by the position in the server list.
     pub(super) fn order_advice(&self) -> Option<String> {
-        let (from, to, Cold { name, spread }) = (self.args.from, self.args.to, &self.cold[0]);
+        let from = self.args.from;
+        let to = self.args.to;
+        let Cold { name, spread } = &self.cold[0];
         let movement = spread.movement(from, to);
         match to > from {
             true => (!spread.hash.is_by_name()).then(|| format!("With {name}, that holds if the new servers come last in the list.")),
@@ -410,7 +428,9 @@ impl<'a> Calculation<'a> {
 
     /// Has a sentence for each cold row.
     fn cold_advice(&self) -> String {
-        let (from, to, hit_rate) = (self.args.from, self.args.to, self.site.hit_rate);
+        let from = self.args.from;
+        let to = self.args.to;
+        let hit_rate = self.site.hit_rate;
         if self.table.spare(hit_rate * self.memory.kept) < Some(0.0) {
             return "Neither migration nor small steps make up for too little memory.".to_owned();
         }
@@ -467,7 +487,8 @@ impl<'a> Calculation<'a> {
 
     /// The field `calculated` of the JSON document. Five numbers give no lower limit but 0.
     pub(super) fn json(&self) -> Value {
-        let (lost, site) = (self.lost(), &self.site);
+        let lost = self.lost();
+        let site = &self.site;
         let first_hit_rate = site.hit_rate * (1.0 - lost);
         let recovers = site.back_seconds(1.0 - self.memory.kept) == 0.0
             && self.table.spare(first_hit_rate).is_none_or(|spare| spare >= 0.0);

@@ -39,9 +39,11 @@ impl Measured {
         let directory = directory
             .transpose()
             .map_err(|error| refuse(&error, Exit::RunError))?;
-        let (mut groups, mut costs) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut costs = Vec::new();
         for (scenario, prepared) in runs {
-            let outcome = match (directory.as_ref().filter(|_| !is_simulated), prepared) {
+            let run_directory = if is_simulated { None } else { directory.as_ref() };
+            let outcome = match (run_directory, prepared) {
                 (Some(directory), prepared) => run::in_one_line(&scenario, prepared, directory.folder())?,
                 (None, Some(prepared)) => run::simulate_prepared(&scenario, prepared)?,
                 (None, None) => run::simulate(&scenario)?,

@@ -52,7 +52,8 @@ pub(super) fn percent_more(factor: f64) -> String {
 
 /// Refuses items that cannot be in `all` bytes of memory.
 fn check(args: &ResizeArgs, site: &Dashboard, replicas: u64, all: f64) -> Result<(), String> {
-    let (given, stored) = (&args.dashboard, site.items * replicas as f64);
+    let given = &args.dashboard;
+    let stored = site.items * replicas as f64;
     let items = match given.bytes {
         Some(size) if size as f64 > all && replicas > 1 => {
             format!("items of {} with {replicas} replicas", number::bytes(size))
@@ -99,7 +100,8 @@ fn assumptions(args: &ResizeArgs, stored: f64, is_capped: bool) -> String {
 impl Memory {
     /// `counted` is the memory that the items take with their replicas, and `all` that of today's servers.
     fn describe_replicas(&mut self, args: &ResizeArgs, replicas: u64, counted: f64, all: Option<f64>) {
-        let (given, times) = (&args.dashboard, replicas as f64);
+        let given = &args.dashboard;
+        let times = replicas as f64;
         let multiple = match replicas {
             2 => "twice".to_owned(),
             _ => format!("{replicas} times"),
@@ -119,7 +121,9 @@ impl Memory {
         if given.bytes.is_some() && given.value_size.is_none() && !given.is_counted {
             let least = all.map(|all| all * args.to.min(args.from) as f64 / args.from as f64);
             self.is_in_doubt = least.is_some_and(|least| times * counted > least);
-            self.fits = self.fits.filter(|_| !self.is_in_doubt);
+            if self.is_in_doubt {
+                self.fits = None;
+            }
             text += &format!(
                 " If --bytes counts only one replica, they need {}{}.",
                 bytes(times * counted),
@@ -154,11 +158,11 @@ impl Memory {
         replicas: u64,
         (hash, movement): (&str, &Movement),
     ) -> Result<Self, String> {
-        let (from, to, stored) = (args.from as f64, args.to as f64, site.items * replicas as f64);
-        let (all, is_cache_node) = (
-            args.memory.map(|memory| memory.0 as f64 * from),
-            args.program.is_none(),
-        );
+        let from = args.from as f64;
+        let to = args.to as f64;
+        let stored = site.items * replicas as f64;
+        let all = args.memory.map(|memory| memory.0 as f64 * from);
+        let is_cache_node = args.program.is_none();
         all.map_or(Ok(()), |all| check(args, site, replicas, all))?;
         if args.dashboard.bytes.is_some_and(|size| (size as f64) < stored) {
             return Err("--bytes is less than a byte for each item. Give the sum of all servers".to_owned());
@@ -215,22 +219,23 @@ impl Memory {
         };
         // Servers evict the items with the fewest hits, so the others keep at least their share of the hits.
         let assumed = filled.unwrap_or(1.0);
-        let (kept, evicted) = ((to / from / assumed).min(1.0), movement.evicted(assumed));
+        let kept = (to / from / assumed).min(1.0);
+        let evicted = movement.evicted(assumed);
         memory.lasting_hit_rate[0] *= kept;
         memory.needed_bytes = peak * used / from;
         memory.fits = filled
             .map(|filled| peak * filled <= 1.0)
             .filter(|fits| !(*fits && memory.is_in_doubt));
         if filled.is_some() || evicts.is_none() {
-            (memory.kept, memory.evicted) = (kept, evicted);
+            memory.kept = kept;
+            memory.evicted = evicted;
         }
 
         // Three digits must not round the advice down.
-        let (take, each) = (bytes(used), bytes(1.005 * memory.needed_bytes));
-        let (more, size) = (
-            percent_more(peak * assumed),
-            assumptions(args, stored, used < counted),
-        );
+        let take = bytes(used);
+        let each = bytes(1.005 * memory.needed_bytes);
+        let more = percent_more(peak * assumed);
+        let size = assumptions(args, stored, used < counted);
         let (when, why) = match movement.is_exchange {
             true => (
                 " during the migration",

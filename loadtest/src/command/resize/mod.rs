@@ -153,7 +153,7 @@ impl ResizeArgs {
         }
     }
 
-    /// Returns `copies` if the other options allow as many. `source` says who asks for them.
+    /// Returns `replicas` if the other options allow as many. `source` says who asks for them.
     fn checked_replicas(&self, replicas: u64, source: &str) -> Result<u64, String> {
         if replicas > self.from.min(self.to) {
             return Err(format!(
@@ -300,9 +300,11 @@ fn of_site(args: &ResizeArgs, calculation: &Calculation<'_>) -> Result<Exit, Exi
             Exit::Pass
         });
     };
-    let (is_simulated, after_seconds, assumptions) =
-        (site.is_simulated, site.after_seconds, site.assumptions());
-    (facts["memory_bytes"], facts["seconds_after"]) = (json!(site.memory_bytes), json!(after_seconds));
+    let is_simulated = site.is_simulated;
+    let after_seconds = site.after_seconds;
+    let assumptions = site.assumptions();
+    facts["memory_bytes"] = json!(site.memory_bytes);
+    facts["seconds_after"] = json!(after_seconds);
     // The progress bar then ends with the last run.
     drop(site);
     let mut answer = Measured::carry_out(args, runs, is_simulated)?;

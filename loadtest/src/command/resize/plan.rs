@@ -70,7 +70,8 @@ impl<'a> Plan<'a> {
             None => (Path::new(PACKAGED_TRACE), PACKAGED_REQUESTS),
         };
         let recorded = Recorded::open(path, Some(limit)).map_err(|error| error.to_string())?;
-        let (trace, replicas) = (&recorded.trace, replicas(args, recorded.replicas)?);
+        let trace = &recorded.trace;
+        let replicas = replicas(args, recorded.replicas)?;
         let requests = trace.rows.len() as u64;
         if requests < REQUESTS_MIN {
             return Err(format!(
@@ -141,14 +142,16 @@ impl<'a> Plan<'a> {
     /// The hash of the runs, unless the user names one.
     pub(super) fn hash(&self) -> HashKind {
         let recorded = self.about.as_ref().and_then(|about| about.hash);
-        recorded
-            .filter(|_| self.replicas == 1)
-            .unwrap_or(HashKind::Rendezvous)
+        match recorded {
+            Some(hash) if self.replicas == 1 => hash,
+            _ => HashKind::Rendezvous,
+        }
     }
 
     /// The scenario of one run. The change comes after three quarters of the requests.
     pub(super) fn scenario(&self, way: &Way) -> Result<Scenario, String> {
-        let (steady, after) = (self.requests / 12, self.requests / 4);
+        let steady = self.requests / 12;
+        let after = self.requests / 4;
         let settings = format!(
             r#"phase = [
                 {{ name = "fill", kind = "warmup", requests = {fill} }},
@@ -231,10 +234,8 @@ impl<'a> Plan<'a> {
     /// Says so if the hit rate before the change is not that of the whole recorded cluster.
     pub(super) fn difference(&self, before: Option<f64>) -> Option<String> {
         let about = self.about.as_ref()?;
-        let (before, recorded) = (
-            before?,
-            about.sum(|server| server.hits) / about.sum(|server| server.gets),
-        );
+        let before = before?;
+        let recorded = about.sum(|server| server.hits) / about.sum(|server| server.gets);
         let why = match about.share_of_keys() < WHOLE {
             true => "The recording has only a part of the keys.",
             false => "The hit rate changed during the recording.",
@@ -253,7 +254,8 @@ impl<'a> Plan<'a> {
     /// Says how the runs differ from the user's servers. `never_stored` is the share of the reads before the change
     /// that missed a key which the replay had not stored yet.
     pub(super) fn notes(&self, never_stored: f64) -> Vec<String> {
-        let (name, mut notes) = (program::name(), Vec::new());
+        let name = program::name();
+        let mut notes = Vec::new();
         if self.args.trace.is_some() && !self.is_recording && never_stored > COLD_START {
             notes.push(format!(
                 "The trace does not say which reads were hits, so the servers start empty. Before the change, {} of \
@@ -365,7 +367,8 @@ pub(super) fn is_installed(program: &Path) -> bool {
 
 /// The memory that all keys of a trace take, each with its longest value.
 fn item_bytes(trace: &Trace) -> u64 {
-    let (mut longest, mut scratch) = (vec![0; trace.keys.len() as usize], Vec::new());
+    let mut longest = vec![0; trace.keys.len() as usize];
+    let mut scratch = Vec::new();
     for row in trace.rows.iter().filter(|row| row.value_len <= VALUE_LEN_MAX) {
         longest[row.key as usize] = row.value_len.max(longest[row.key as usize]);
     }

@@ -27,12 +27,16 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
     let mut changed = Plan::new(args).map_err(wrong)?;
     // A trace that names no servers has no memory of its own, so replicas are compared in the given one.
     let as_before = ResizeArgs {
-        memory: args
-            .memory
-            .filter(|_| !changed.names_servers() && args.copies.is_some()),
-        copies: args
-            .copies
-            .filter(|_| changed.recorded_replicas == Replicas::Several),
+        memory: if !changed.names_servers() && args.copies.is_some() {
+            args.memory
+        } else {
+            None
+        },
+        copies: if changed.recorded_replicas == Replicas::Several {
+            args.copies
+        } else {
+            None
+        },
         ..args.clone()
     };
     let before = Plan::new(&as_before).map_err(wrong)?;
@@ -53,7 +57,8 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
             .map_err(wrong)
     };
     let answer = Measured::carry_out(args, vec![run(&before)?, run(&changed)?], args.dry_run)?;
-    let (old, new) = (&answer.cold[0].1, &answer.warm);
+    let old = &answer.cold[0].1;
+    let new = &answer.warm;
     let mut text = vec![format!(
         "With {} on each of {} servers, {} of the reads hit. With {}, {} do.",
         name(&changed),
@@ -81,7 +86,8 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
     notes.extend(answer.notes.clone());
     let report = answer.write_report(|| {
         let mut comparison = Comparison::of_runs(&answer.groups);
-        (comparison.sentence, comparison.title) = (text.join(" "), args.name());
+        comparison.sentence = text.join(" ");
+        comparison.title = args.name();
         comparison.notes.clone_from(&notes);
         page::of_comparison(&answer.groups, &comparison)
     })?;

@@ -65,7 +65,8 @@ impl<'a> Site<'a> {
         calculation: &Calculation<'_>,
         meter: Arc<Meter>,
     ) -> Result<Self, String> {
-        let (given, replicas) = (&args.dashboard, calculation.replicas);
+        let given = &args.dashboard;
+        let replicas = calculation.replicas;
         let Dashboard {
             items,
             reads,
@@ -80,7 +81,8 @@ impl<'a> Site<'a> {
             return Err("the site is too large or too quiet".to_owned());
         }
         let per_server = |servers: u64| items * replicas as f64 / servers as f64;
-        let (is_cache_node, memory) = (args.program.is_none(), args.memory.map(|memory| memory.0 as f64));
+        let is_cache_node = args.program.is_none();
+        let memory = args.memory.map(|memory| memory.0 as f64);
         let value_len = (given.item_len(items * replicas as f64, is_cache_node) - KEY_LEN).max(0.0);
         let each = item_bytes(KEY_LEN + value_len, is_cache_node);
         let jitter = if is_cache_node {
@@ -160,7 +162,8 @@ impl<'a> Site<'a> {
     /// calculation assumes.
     fn correct(&mut self) -> Result<(), String> {
         let wanted = self.numbers.miss_rate;
-        let (mut aim, mut best) = (wanted, (f64::INFINITY, self.fit));
+        let mut aim = wanted;
+        let mut best = (f64::INFINITY, self.fit);
         for _ in 0..CORRECTIONS.0 {
             self.fit = self.numbers.fit(aim);
             let scenario = self.before_change()?;
@@ -242,11 +245,10 @@ impl<'a> Site<'a> {
 
     /// Says what the workload has that the user did not give.
     pub(super) fn assumptions(&self) -> Vec<String> {
-        let (numbers, fit) = (self.numbers, self.fit);
-        let (items, writes) = (
-            short_count(numbers.items),
-            short_count(fit.writes * numbers.reads),
-        );
+        let numbers = self.numbers;
+        let fit = self.fit;
+        let items = short_count(numbers.items);
+        let writes = short_count(fit.writes * numbers.reads);
         let stored = numbers.stored_by_misses().map(|stored| {
             let ttl = time_text(self.args.dashboard.ttl.unwrap_or_default());
             let is_close = (numbers.items / stored - 1.0).abs() < CLOSE;

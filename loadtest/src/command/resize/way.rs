@@ -59,14 +59,14 @@ impl Way {
         memory_bytes: u64,
         program: Option<&Path>,
     ) -> Result<Scenario, String> {
-        let (Self { name, hash, is_warm }, from, to) = (self, args.from, args.to);
+        let Self { name, hash, is_warm } = self;
+        let from = args.from;
+        let to = args.to;
         let program =
             program.map(|path| format!(", program = {}", toml::Value::from(&*path.to_string_lossy())));
         let has_members = layout == Layout::Members && *hash == HashKind::Rendezvous && program.is_none();
-        let (action, servers) = (
-            if to > from { "add_node" } else { "remove_node" },
-            from.abs_diff(to),
-        );
+        let action = if to > from { "add_node" } else { "remove_node" };
+        let servers = from.abs_diff(to);
         let event =
             (servers > 0).then(|| format!(r#"{{ at = "after", do = "{action}", count = {servers} }}"#));
         let text = format!(

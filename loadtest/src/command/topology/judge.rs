@@ -363,7 +363,9 @@ mod tests {
             ],
         );
         let mut seen = cluster_of(&["##..", "..##"]);
-        (seen.stored, seen.read_back, seen.was_stored) = (0, 0, vec![false; 4]);
+        seen.stored = 0;
+        seen.read_back = 0;
+        seen.was_stored = vec![false; 4];
         check(
             &seen,
             Shape::NothingStored,

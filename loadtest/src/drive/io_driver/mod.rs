@@ -190,7 +190,7 @@ impl<C: Core + 'static> IoDriver<C> {
         }
     }
 
-    /// Waits until all connections in `lines` are established, or fails after the timeout `patience`.
+    /// Waits until all connections in `lines` are established, or fails after `timeout`.
     pub async fn connected(&self, lines: Range<usize>, timeout: Duration) -> Result<(), ConnectError> {
         let deadline = clock::now() + timeout;
         loop {

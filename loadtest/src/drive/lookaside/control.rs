@@ -18,7 +18,8 @@ use crate::workload::sizes::Distribution;
 impl Lookaside {
     /// Starts the load, the schedule and the measurement windows at `now`.
     pub fn start(&mut self, pace: Pace, now: Nanos) {
-        (self.pace, self.preload) = (pace, None);
+        self.pace = pace;
+        self.preload = None;
         self.recorder.start(now);
         self.mark = 0;
         self.running = true;
@@ -26,7 +27,8 @@ impl Lookaside {
 
     /// Continues the load after [`Lookaside::stop`], with a new schedule.
     pub(crate) fn resume(&mut self, pace: Pace) {
-        (self.pace, self.running) = (pace, true);
+        self.pace = pace;
+        self.running = true;
     }
 
     /// Sets the jitter that the client adds to the scenario's times to live.

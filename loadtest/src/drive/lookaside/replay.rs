@@ -113,11 +113,18 @@ impl Lookaside {
 
     /// Stores the next items, and reads those that were in use.
     pub(super) fn pump_preload(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
-        while let Some(preload) = self.preload.as_mut().filter(|_| self.open < PRELOAD_WINDOW) {
+        while let Some(preload) = self.preload.as_mut()
+            && self.open < PRELOAD_WINDOW
+        {
             let held = self.script.held.get(preload.next).copied();
+            let held = if preload.failures < PRELOAD_FAILURES_MAX {
+                held
+            } else {
+                None
+            };
             let Some(Held {
                 key, ttl, is_read, ..
-            }) = held.filter(|_| preload.failures < PRELOAD_FAILURES_MAX)
+            }) = held
             else {
                 self.preload.take_if(|_| self.open == 0);
                 return;
@@ -195,7 +202,10 @@ impl Lookaside {
 
     /// The exptime to send for a store, and the second of the trace at which its item expires.
     pub(super) fn lifetime(&mut self, store: &Store, ttl: u32) -> (u32, u32) {
-        let Some(time) = self.trace_time.as_ref().filter(|_| ttl > 0) else {
+        if ttl == 0 {
+            return (ttl, 0);
+        }
+        let Some(time) = &self.trace_time else {
             return (ttl, 0);
         };
         let left = match store.kind {
@@ -209,10 +219,9 @@ impl Lookaside {
     pub(super) fn expire_at(&mut self, key: u32, second: u32) {
         let state = &mut self.states[key as usize];
         state.expires_at = second;
-        if let Some(time) = self
-            .trace_time
-            .as_mut()
-            .filter(|_| second > 0 && !state.is_expiring)
+        if let Some(time) = self.trace_time.as_mut()
+            && second > 0
+            && !state.is_expiring
         {
             state.is_expiring = true;
             time.expiring.push(Reverse((second, key)));
@@ -229,10 +238,8 @@ impl Lookaside {
 
     /// Deletes the items that expired a while ago.
     pub(super) fn delete_expired(&mut self, now: Nanos, lines: &mut impl Lines<Ticket>) {
-        if let Some(time) = self
-            .trace_time
-            .as_mut()
-            .filter(|_| self.issued.is_multiple_of(LAG_REQUESTS))
+        if let Some(time) = self.trace_time.as_mut()
+            && self.issued.is_multiple_of(LAG_REQUESTS)
         {
             time.lagging = [time.lagging[1], time.second()];
         }

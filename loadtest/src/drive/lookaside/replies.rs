@@ -201,7 +201,8 @@ impl Lookaside {
         }
         while let Some(mut ticket) = self.again.pop() {
             let state = &self.states[ticket.key as usize];
-            (ticket.fills, ticket.version) = (state.fills, state.history.floor());
+            ticket.fills = state.fills;
+            ticket.version = state.history.floor();
             self.send_get(ticket, now, lines);
         }
     }

@@ -60,7 +60,8 @@ impl Lookaside {
                 ..KeyState::default()
             };
         }
-        (state.value_len, state.ttl) = (request.value_len, request.ttl.unwrap_or(NO_TTL));
+        state.value_len = request.value_len;
+        state.ttl = request.ttl.unwrap_or(NO_TTL);
         state.fate = fate;
     }
 
@@ -68,7 +69,8 @@ impl Lookaside {
         let get = self.recorder.totals().gets;
         self.recorder.count(|totals| totals.gets += 1);
         self.open += 1;
-        let (lone, second) = (self.is_lone(key), self.trace_second());
+        let lone = self.is_lone(key);
+        let second = self.trace_second();
         let state = &mut self.states[key as usize];
         state.gets = state.gets.saturating_add(1);
         Ticket {
@@ -207,7 +209,8 @@ impl Lookaside {
             second,
             fate: Fate::Open,
         };
-        let (line, value_len) = (self.line(key), value_len as usize);
+        let line = self.line(key);
+        let value_len = value_len as usize;
         self.name(key, version);
         let item = Item {
             key: &self.named,

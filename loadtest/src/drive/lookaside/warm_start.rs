@@ -128,9 +128,12 @@ impl Lookaside {
         let Some(mut start) = self.warm_start.take() else {
             return;
         };
-        let (plan, open_before) = (Arc::clone(&start.plan), self.open);
-        let fills = self.fill != Fill::None;
-        for (key, is_read_again) in std::mem::take(&mut start.missed).into_iter().filter(|_| fills) {
+        let plan = Arc::clone(&start.plan);
+        let open_before = self.open;
+        if self.fill == Fill::None {
+            start.missed.clear();
+        }
+        for (key, is_read_again) in std::mem::take(&mut start.missed) {
             let end = plan.draw_end(start.round.min(plan.rounds() - 1), &mut start.random);
             start.states[key as usize] = State::Until(end.unwrap_or(f64::NEG_INFINITY));
             let requests = Requests {
@@ -146,7 +149,8 @@ impl Lookaside {
                 self.store_lone(&mut start, now, lines);
                 continue;
             }
-            let (round, key) = (start.round, start.next_key);
+            let round = start.round;
+            let key = start.next_key;
             let mut requests = plan.advance(round, key, &mut start.states[key as usize], &mut start.random);
             // An earlier phase may have stored the key.
             requests.delete |= round == 0 && !requests.store && self.states[key as usize].stored;
@@ -178,7 +182,9 @@ impl Lookaside {
             self.name(key, 0);
             lines.delete(self.line(key), &self.named, Ticket::unseen(key, now), now);
         }
-        if let (true, State::Until(end)) = (requests.store, start.states[key as usize]) {
+        if requests.store
+            && let State::Until(end) = start.states[key as usize]
+        {
             self.store_warming(key, start.ttl(end, now), now, lines);
         }
         if requests.reads > 0 {
@@ -233,14 +239,18 @@ impl Lookaside {
             match *planned {
                 State::Unknown => continue,
                 State::Deleted => state.deleted = true,
-                State::Until(..=0.0) => (state.deleted, state.expires_at) = (false, 1),
+                State::Until(..=0.0) => {
+                    state.deleted = false;
+                    state.expires_at = 1;
+                }
                 // The item was evicted before the first round.
                 State::Until(end) if !state.stored => {
                     state.expires_at = earliest_expiry(now, start.ttl(end, now), self.early);
                 }
                 State::Until(_) => {}
             }
-            (state.stored, state.home) = (true, self.map.home(key));
+            state.stored = true;
+            state.home = self.map.home(key);
         }
     }
 }

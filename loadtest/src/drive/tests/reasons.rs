@@ -250,7 +250,8 @@ fn a_key_of_a_replicated_pool_is_lost_with_its_last_copy() {
     let core = client(replay(&rows), space, Pace::Closed { window: 1 });
     let (mut bench, mut fakes) = begin(core, Pace::Closed { window: 1 }, 10);
     let map = bench.core.map_mut();
-    (map.replicas, map.router) = (Some(vec![0, 1]), true);
+    map.replicas = Some(vec![0, 1]);
+    map.router = true;
     map.owners = vec![0; 10].into();
     let mut now = 0;
     while !bench.core.at_mark() {

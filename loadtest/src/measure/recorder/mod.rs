@@ -177,7 +177,8 @@ impl Recorder {
     /// Finishes a time series row for every full second that has passed by `now`. `backend_queue` is the
     /// backing store's current queue length.
     pub fn tick(&mut self, now: Nanos, backend_queue: u64) {
-        (self.now, self.backend_queue) = (self.now.max(now), backend_queue);
+        self.now = self.now.max(now);
+        self.backend_queue = backend_queue;
         if now < self.row_start + SECOND {
             return;
         }
@@ -192,7 +193,8 @@ impl Recorder {
     pub fn start(&mut self, now: Nanos) {
         // The time in which items were stored beforehand is no part of the run.
         self.series.clear();
-        (self.row_start, self.run.span.start_seconds) = (now, seconds(now));
+        self.row_start = now;
+        self.run.span.start_seconds = seconds(now);
         self.epochs[0].at = now;
     }
 
@@ -409,7 +411,8 @@ impl Recorder {
         row.first_get = self.totals().gets.saturating_sub(row.hits + row.misses);
         row.predicted = self.predicted(&row);
         row.backend_queue = backend_queue;
-        (row.p50_us, row.p99_us) = (latency.quantile(0.5), latency.quantile(0.99));
+        row.p50_us = latency.quantile(0.5);
+        row.p99_us = latency.quantile(0.99);
         latency.clear();
         self.row.latency = latency;
         if let Some(open) = self.phases.last() {
@@ -640,7 +643,8 @@ impl Recorder {
             for (steps, window) in epoch.steps.chunks(self.window_steps).zip(0_u64..) {
                 let since = window * self.window_steps as u64 * STEP;
                 let sum = |of: fn(&Step) -> u64| steps.iter().map(of).sum::<u64>();
-                let (hits, misses) = (sum(|step| step.hits), sum(|step| step.misses));
+                let hits = sum(|step| step.hits);
+                let misses = sum(|step| step.misses);
                 let ended = ended_at(steps).max(t);
                 let mut misses_by_reason = MissCounts::default();
                 steps.iter().for_each(|step| misses_by_reason.add(&step.reasons));
@@ -778,7 +782,8 @@ mod tests {
             recorder.get(get, end, get * MS);
         }
         drive(&mut recorder, 2_000, 10);
-        let ((run, _), after) = (recorder.spans(), recorder.after(event, Some(0.9), 0.0));
+        let (run, _) = recorder.spans();
+        let after = recorder.after(event, Some(0.9), 0.0);
         assert_eq!(
             [run.hit_rate_min, after.minimum, recorder.first(event, 1_000)],
             [Some(0.1); 3]

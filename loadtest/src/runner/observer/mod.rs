@@ -46,7 +46,8 @@ pub(super) fn start(cluster: &Cluster, epoch: Instant, tasks: &mut JoinSet<()>) 
     let router = cluster.router_addresses().first().copied();
     let servers = cluster.nodes().iter().filter(|node| Some(node.address) != router);
     for node in servers.clone() {
-        let (name, endpoint) = (node.name.clone(), cluster.endpoint(node.address));
+        let name = node.name.clone();
+        let endpoint = cluster.endpoint(node.address);
         tasks.spawn_local(
             observer
                 .clone()
@@ -75,13 +76,16 @@ impl ClusterObserver {
 
     /// Asks a server or a router for its statistics. `notes_silence` is false if another task reports its outages.
     async fn follow_stats(self, server: Option<String>, endpoint: Endpoint, notes_silence: bool) {
-        let (mut kept, timeout) = (None, if notes_silence { SILENCE } else { TIMEOUT });
+        let mut kept = None;
+        let timeout = if notes_silence { SILENCE } else { TIMEOUT };
         loop {
             let stats = ask(&endpoint, &mut kept, timeout, async |connection| {
                 connection.stats().await
             })
             .await;
-            if let Some(name) = server.as_ref().filter(|_| notes_silence) {
+            if let Some(name) = server.as_ref()
+                && notes_silence
+            {
                 self.event_log
                     .borrow_mut()
                     .server_health(name, stats.is_err(), self.now());

@@ -62,10 +62,8 @@ impl Report {
 
     /// `None` for an event that costs nothing, or that the run sees sooner by itself.
     fn of_router(event: &Event, noticed: f64) -> Option<Self> {
-        let (text, kind) = (
-            event.text.replace(char::is_control, " "),
-            event.price.as_ref()?.kind,
-        );
+        let text = event.text.replace(char::is_control, " ");
+        let kind = event.price.as_ref()?.kind;
         let about = event.about.clone().or_else(|| about_in_words(kind, &text));
         let names = about.iter().flat_map(|about| &about.servers);
         let servers = BTreeSet::from_iter(names.map(|name| name.replace(char::is_control, " ")));
@@ -113,10 +111,8 @@ impl Report {
             Kind::Flush => TOGETHER_SECONDS,
             _ => return None,
         };
-        let (apart, is_other) = (
-            (self.noticed - later.noticed).abs(),
-            !self.sources.contains(&later.sources[0]),
-        );
+        let apart = (self.noticed - later.noticed).abs();
+        let is_other = !self.sources.contains(&later.sources[0]);
         (self.kind == later.kind && is_other && apart <= most).then_some(apart)
     }
 
@@ -171,7 +167,8 @@ impl Known {
             self.0 = Some(events.cloned().collect());
             return Vec::new();
         };
-        let (mut unmatched, mut news) = (Vec::from_iter(0..known.len()), Vec::new());
+        let mut unmatched = Vec::from_iter(0..known.len());
+        let mut news = Vec::new();
         for event in events {
             let is_same =
                 |old: &Event| old.at.abs_diff(event.at) <= CLOCK_SLACK_SECONDS && old.is_like(event);
@@ -192,7 +189,9 @@ impl Known {
                 None => continue,
             };
             let noticed = now - age_seconds as f64;
-            news.extend(Report::of_router(event, noticed).filter(|_| noticed > -SAME_EVENT_SECONDS));
+            if noticed > -SAME_EVENT_SECONDS {
+                news.extend(Report::of_router(event, noticed));
+            }
         }
         news
     }

@@ -125,7 +125,8 @@ fn is_disturbed(comparison: &Comparison, run: &RunResult) -> bool {
         _ if !run.generator.was_starved => false,
         Some(predicted) => {
             let mut calm = RunResult::default();
-            (calm.measured, calm.simulated) = (predicted.clone(), true);
+            calm.outcome.measured = predicted.clone();
+            calm.outcome.simulated = true;
             by_values(comparison, &calm).end != ThresholdEnd::Failed
         }
         // Without a simulation, only failed requests show that the machine has changed the counts.
@@ -214,7 +215,11 @@ fn by_values((left, operator, right): &Comparison, run: &RunResult) -> Judged {
     };
     let unit = metrics.first().map_or(Unit::Count, |(_, metric, _)| metric.unit);
     // The distance of `abs(x - y) < limit` would read as the value of x.
-    let sides = left.distance().filter(|_| operator.starts_with('<'));
+    let sides = if operator.starts_with('<') {
+        left.distance()
+    } else {
+        None
+    };
     if let Some((x, y)) = sides.and_then(|[x, y]| x.value(run).zip(y.value(run))) {
         let [measured, least, most] = [x, y - b, y + b].map(|value| unit.text(value));
         let words = format!("measured {measured}, expected {least} to {most}");

@@ -19,7 +19,8 @@ pub(super) struct Traced {
 impl Traced {
     /// Creates the gap sequence for these rows. Returns `None` if they all have the same timestamp.
     pub(super) fn new(rows: Arc<[Row]>) -> Option<Self> {
-        let (first, last) = (rows.first()?.at_ms, rows.iter().map(|row| row.at_ms).max()?);
+        let first = rows.first()?.at_ms;
+        let last = rows.iter().map(|row| row.at_ms).max()?;
         let before_last = rows.iter().position(|row| row.at_ms == last)?;
         (last > first).then(|| Self {
             mean_ms: f64::from(last - first) / before_last as f64,
@@ -37,7 +38,8 @@ impl Traced {
     /// Returns the gap from the current row to the next, as a multiple of the mean gap, and advances.
     pub(super) fn next_gap(&mut self) -> f64 {
         if self.position >= self.rows.len() {
-            (self.position, self.moment_end) = (0, 0);
+            self.position = 0;
+            self.moment_end = 0;
         }
         if self.position >= self.moment_end {
             let at = self.rows[self.position].at_ms;

@@ -165,7 +165,8 @@ impl Format {
                 None,
             ),
             Self::Twr | Self::TwrNs => {
-                let (sizes, ends) = (u32_at(record, 12), u32_at(record, 16));
+                let sizes = u32_at(record, 12);
+                let ends = u32_at(record, 16);
                 // A value length of 0 means that the get missed, so the size is unknown.
                 let value = u64::from(sizes & 0x003f_ffff);
                 let size = if value == 0 {
@@ -223,7 +224,11 @@ pub(super) fn read<R: BufRead>(
         let request = Request {
             seconds,
             key: key.as_bytes(),
-            value_len: Some(value_len).filter(|_| op == Op::Set || (op == Op::Get && size > 0)),
+            value_len: if op == Op::Set || (op == Op::Get && size > 0) {
+                Some(value_len)
+            } else {
+                None
+            },
             op,
             ttl: ttl.filter(|ttl| *ttl > 0 || op == Op::Set),
         };

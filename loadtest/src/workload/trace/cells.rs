@@ -92,9 +92,8 @@ impl Cells {
         if columns.time_name == self.columns.time_name {
             columns.time_unit = self.columns.time_unit;
         }
-        if let Some(position) = columns
-            .position(Column::Date)
-            .filter(|_| !self.columns.has(Column::Date))
+        if let Some(position) = columns.position(Column::Date)
+            && !self.columns.has(Column::Date)
         {
             columns.assign(position, None);
         }
@@ -241,7 +240,10 @@ impl Cells {
             let times = (0..row.len()).filter(|position| self.columns.at(*position) == Some(Column::Time));
             for field in times.filter_map(|position| str::from_utf8(&row[position]).ok()) {
                 let field = field.trim();
-                let Some((whole, rest)) = field.split_once(',').filter(|_| !field.contains(':')) else {
+                if field.contains(':') {
+                    continue;
+                }
+                let Some((whole, rest)) = field.split_once(',') else {
                     continue;
                 };
                 has_comma = true;
@@ -344,8 +346,11 @@ impl Cells {
             seconds,
             key,
             // Missed gets and deletes carry no value size.
-            value_len: Some(narrow(value_len))
-                .filter(|_| (op == Op::Set && !lacks_size) || (op == Op::Get && is_measured)),
+            value_len: if (op == Op::Set && !lacks_size) || (op == Op::Get && is_measured) {
+                Some(narrow(value_len))
+            } else {
+                None
+            },
             op,
             // Other trace formats write 0 for a get because it has no TTL, not because the item never
             // expires.

@@ -260,7 +260,9 @@ impl Columns {
         }
         for (column, list) in OTHER_NAMES {
             let found = positions_of(list, names).find(|position| columns.at(*position).is_none());
-            if let Some(position) = found.filter(|_| columns.lacks(column)) {
+            if let Some(position) = found
+                && columns.lacks(column)
+            {
                 columns.by_position[position] = Some(column);
             }
         }
@@ -341,7 +343,8 @@ impl Columns {
 
     /// Says which column is taken for what, and which are ignored. `None` without a header.
     pub(super) fn describe(&self) -> Option<String> {
-        let (mut taken, mut ignored) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut ignored = Vec::new();
         for position in (0..self.written.len()).filter(|position| !self.written[*position].is_empty()) {
             let name = self.name_at(position);
             match self.at(position) {

@@ -135,7 +135,9 @@ fn day(date: &str) -> Option<Day> {
         return None;
     };
     let month_in = |word: &str| named(word, &MONTHS);
-    if let Some(year) = number(first, 9_999).filter(|_| first.len() == 4) {
+    if first.len() == 4
+        && let Some(year) = number(first, 9_999)
+    {
         let month = number(second, 12).or_else(|| month_in(second))?;
         return days(year, month, number(last, 31)?).map(Day::Since1970);
     }

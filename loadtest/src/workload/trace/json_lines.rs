@@ -35,7 +35,8 @@ pub(super) fn read(
         read_bytes: 0,
         names: Vec::new(),
     };
-    let (mut numbers, mut sample) = (Vec::new(), Vec::new());
+    let mut numbers = Vec::new();
+    let mut sample = Vec::new();
     while sample.len() < SAMPLE_ROWS_MAX
         && lines.read_bytes < SAMPLE_BYTES
         && let Some(row) = lines.next_row()?

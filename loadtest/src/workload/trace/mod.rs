@@ -211,7 +211,9 @@ impl Trace {
         if rows > ROWS_MAX {
             return Err(fail(format!("{rows} rows, more than {ROWS_MAX}")));
         }
-        let (mut bytes, mut ends, mut value_lens) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut ends = Vec::new();
+        let mut value_lens = Vec::new();
         let mut scratch = Vec::new();
         for key in 0..self.keys.len() {
             let text = self.keys.text(key, &mut scratch);
@@ -219,9 +221,11 @@ impl Trace {
                 let start = bytes.len();
                 bytes.extend_from_slice(text);
                 bytes.extend_from_slice(format!(":{copy}").as_bytes());
-                let end = u32::try_from(bytes.len())
-                    .ok()
-                    .filter(|_| bytes.len() - start <= 250);
+                let end = if bytes.len() - start <= 250 {
+                    u32::try_from(bytes.len()).ok()
+                } else {
+                    None
+                };
                 ends.push(end.ok_or_else(|| fail("its keys become too long".to_owned()))?);
                 value_lens.push(self.keys.value_len(key));
             }

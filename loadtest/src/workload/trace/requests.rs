@@ -126,9 +126,11 @@ impl Requests {
 
     /// Numbers the keys in the order of their first rows again.
     fn renumber_keys(&mut self) {
-        let (bytes, ends) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.ends));
+        let bytes = std::mem::take(&mut self.bytes);
+        let ends = std::mem::take(&mut self.ends);
         let mut new_numbers = vec![None; ends.len()];
-        let (mut next, mut end) = (0, 0);
+        let mut next = 0;
+        let mut end = 0;
         for row in &mut self.rows {
             let old = row.key as usize;
             row.key = *new_numbers[old].get_or_insert_with(|| {
@@ -176,7 +178,9 @@ impl Times {
     fn note(&mut self, seconds: f64) {
         if self.first.is_none() {
             self.first = Some(seconds);
-            (self.last, self.earliest, self.latest) = (seconds, seconds, seconds);
+            self.last = seconds;
+            self.earliest = seconds;
+            self.latest = seconds;
         }
         self.forward += u64::from(seconds > self.last);
         self.backward += u64::from(seconds < self.last);

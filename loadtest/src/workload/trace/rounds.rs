@@ -23,8 +23,10 @@ impl Trace {
 
     /// Returns the trace repeated `rounds` times. The `renewed` keys get new names in each round.
     pub(crate) fn repeated_with(self, rounds: u32, renewed: &[u32]) -> Self {
-        let (mut bytes, mut ends, mut value_lens, mut scratch) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut ends = Vec::new();
+        let mut value_lens = Vec::new();
+        let mut scratch = Vec::new();
         let mut numbers: Vec<u32> = (0..self.keys.len()).collect();
         let length_ms = self.rows.last().map_or(0, |row| row.at_ms);
         let mut rows = Vec::new();
@@ -43,9 +45,12 @@ impl Trace {
                 };
                 // Do not rename a key if the suffix would make it too long or overflow the key buffer.
                 let end = u32::try_from(bytes.len() + text.len() + suffix.len()).ok();
-                let (Some(end), true) = (end, round == 0 || text.len() + SUFFIX_LEN <= 250) else {
+                let Some(end) = end else {
                     continue;
                 };
+                if round != 0 && text.len() + SUFFIX_LEN > 250 {
+                    continue;
+                }
                 bytes.extend(text.iter().chain(suffix.as_bytes()));
                 numbers[key as usize] = u32::try_from(ends.len()).expect("fewer keys than bytes");
                 ends.push(end);

@@ -67,7 +67,8 @@ fn record_of(row: &ByteRecord) -> u64 {
 
 /// Returns a row's line number in the file, counted from 1.
 fn line_of(row: &ByteRecord, ends: LineEnds) -> u64 {
-    let (record, line) = (record_of(row), row.position().map_or(1, csv::Position::line));
+    let record = record_of(row);
+    let line = row.position().map_or(1, csv::Position::line);
     match ends {
         LineEnds::One => line,
         LineEnds::Two => line + u64::from(record > 0),

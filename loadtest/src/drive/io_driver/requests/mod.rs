@@ -80,7 +80,8 @@ impl<T: Copy> Requests<T> {
     /// Encodes one multiget. Each call of `keys` appends a key to the buffer, until it returns `None`. This
     /// function adds the spaces, and encodes nothing if there are no keys.
     pub(super) fn multiget(&mut self, mut keys: impl FnMut(&mut BytesMut) -> Option<T>, now: Nanos) {
-        let (start, first) = (self.out.len(), self.tickets.len());
+        let start = self.out.len();
+        let first = self.tickets.len();
         self.out.extend_from_slice(b"get ");
         let keys_at = self.out.len();
         while let Some(ticket) = keys(&mut self.out) {
@@ -105,11 +106,9 @@ impl<T: Copy> Requests<T> {
     /// Encodes a set, or an `ms` if the item has a lease. `value` must append exactly `item.value_len` bytes.
     pub(super) fn set(&mut self, item: &Item<'_>, value: impl FnOnce(&mut BytesMut), ticket: T, now: Nanos) {
         let mut digits = itoa::Buffer::new();
-        let (flags, exptime, len) = (
-            u64::from(item.flags),
-            u64::from(item.exptime),
-            item.value_len as u64,
-        );
+        let flags = u64::from(item.flags);
+        let exptime = u64::from(item.exptime);
+        let len = item.value_len as u64;
         let (verb, numbers, expect) = match item.lease {
             None => (
                 &b"set "[..],

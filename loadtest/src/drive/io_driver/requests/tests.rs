@@ -77,7 +77,8 @@ fn asked(all: &[&'static str]) -> Requests<&'static str> {
 
 fn check(all: &[&'static str], replies: &str, expected: &[&str]) {
     for step in [1, 7, 10_000] {
-        let (mut requests, mut heard) = (asked(all), Heard::default());
+        let mut requests = asked(all);
+        let mut heard = Heard::default();
         let broke = replies.as_bytes().chunks(step).any(|piece| {
             requests.input().extend_from_slice(piece);
             requests.read(&mut heard, AT).is_err()
@@ -164,7 +165,8 @@ fn a_reply_that_does_not_match_its_request_breaks_the_connection() {
 
 #[test]
 fn a_late_reply_is_read_and_dropped() {
-    let (mut requests, mut heard) = (asked(&["get a", "set b", "get c"]), Heard::default());
+    let mut requests = asked(&["get a", "set b", "get c"]);
+    let mut heard = Heard::default();
     requests.give_up(1, &mut heard, AT);
     requests.give_up(1, &mut heard, AT);
     assert_eq!(heard.0, ["a Timeout", "b Timeout"]);

@@ -118,7 +118,8 @@ impl EventLog {
             .filter_map(|name| self.returns.get(name));
         if let Some(back) = returns.copied().find(|back| now - back < RETURN_SECONDS) {
             let notice = &mut self.observations.notices[notice];
-            (notice.at, notice.lead) = (back, 0.0);
+            notice.at = back;
+            notice.lead = 0.0;
         }
         self.reports.push((report, notice));
     }
@@ -203,7 +204,10 @@ impl EventLog {
         for (action, names) in changes.into_iter().filter(|(_, names)| !names.is_empty()) {
             let label = Label::new(action, Target::Servers(names.clone()));
             match self.routers_change_near(now) {
-                Some(notice) => (notice.action, notice.label) = (action, label),
+                Some(notice) => {
+                    notice.action = action;
+                    notice.label = label;
+                }
                 None => drop(self.note(Some(Kind::Change), action, label, now, LEAD[0])),
             }
             names
@@ -224,7 +228,8 @@ impl EventLog {
                     .filter_map(|(_, count)| count.parse::<u64>().ok())
                     .fold(0, u64::saturating_add)
             };
-            let (errors, served) = (sum(&UNAVAILABLE), sum(&SERVED));
+            let errors = sum(&UNAVAILABLE);
+            let served = sum(&SERVED);
             if is_first {
                 self.unproven.insert(name.clone(), served);
             } else if self.unproven.get(name).is_some_and(|before| *before != served) {
