@@ -168,7 +168,8 @@ fn quiet(client: &mut Client) -> Result<bool, String> {
 fn replay(addr: SocketAddr, section: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("vectors/binary-1.6.45.txt");
     let text = fs::read_to_string(path).expect("the vectors");
-    let (mut current, mut vectors) = ("", Vec::<(&str, Vec<&str>)>::new());
+    let mut current = "";
+    let mut vectors = Vec::<(&str, Vec<&str>)>::new();
     for line in text.lines() {
         let line = line.split('#').next().unwrap_or_default().trim_end();
         if let Some(name) = line.strip_prefix('[') {

@@ -130,7 +130,8 @@ fn the_limit_outlives_a_long_outage_of_the_database() {
     Client::connect(cluster.server.addr()).exchange("flush_all\r\n", "OK\r\n");
     // Simulate a database outage, in which clients miss but never store. Run longer than the 30 s for which
     // the router remembers earlier fills.
-    let (began, mut client) = (now(), cluster.client());
+    let began = now();
+    let mut client = cluster.client();
     while began.elapsed() < Duration::from_secs(35) {
         for key in 0..8 {
             assert_eq!(client.get(&format!("taught{key}")), None);

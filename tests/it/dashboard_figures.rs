@@ -146,7 +146,8 @@ fn check(replicas: usize) {
         return crate::skipped("the dashboards' figures", "no prometheus on PATH");
     }
     let nodes = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
-    let (servers, number) = (server_list(&nodes), replicas.to_string());
+    let servers = server_list(&nodes);
+    let number = replicas.to_string();
     let args = ["--sharded", &servers, "--copies", &number];
     let router = Process::start(Program::Router, &args);
     until_well(&router);
@@ -163,12 +164,11 @@ fn check(replicas: usize) {
             .filter(|key| direct.ask(&format!("me {key}")) != "EN")
             .count()
     };
-    let (sets, items) = (keys.len() as f64, nodes.iter().map(held_by).sum::<usize>() as f64);
-    let (gets, requests, evictions) = (
-        hits + misses,
-        hits + misses + sets,
-        sets * replicas as f64 - items,
-    );
+    let sets = keys.len() as f64;
+    let items = nodes.iter().map(held_by).sum::<usize>() as f64;
+    let gets = hits + misses;
+    let requests = hits + misses + sets;
+    let evictions = sets * replicas as f64 - items;
     assert!(evictions > 0.0);
 
     let of_server = if replicas == 1 {

@@ -228,7 +228,9 @@ fn no_old_values(kind: Kind, seed: u64) {
     let mut random = SmallRng::seed_from_u64(seed);
     thread::scope(|threads| {
         for number in 0..3 {
-            let (stop, sockets, mut sql) = (&stop, &sockets, database.client());
+            let stop = &stop;
+            let sockets = &sockets;
+            let mut sql = database.client();
             threads.spawn(move || {
                 let mut random = SmallRng::seed_from_u64(seed + 1 + number);
                 let mut cache = Cache::new(sockets);

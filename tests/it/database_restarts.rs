@@ -85,7 +85,8 @@ impl Applications {
     fn write(&self, database: &Address, mut random: SmallRng) {
         let mut sql = database.connected(TIMEOUT);
         while !self.are_over() {
-            let (id, number) = (random.random_range(0..ROWS), random.random::<u32>());
+            let id = random.random_range(0..ROWS);
+            let number = random.random::<u32>();
             let mail = format!("m{id}.{number}@x");
             self.mails.lock().expect("no panic").insert(mail.clone());
             let update = format!("UPDATE shop.users SET mail = '{mail}' WHERE id = {id}");
@@ -116,7 +117,8 @@ impl Applications {
 
     /// Returns the value of a key, and fills it if it is missing. `None` if the database does not answer.
     fn fetch(&self, cache: &mut Cache, sql: &mut Sql, key: &str, query: &str) -> Option<Option<String>> {
-        let (began, outages) = (now(), self.outages.load(Ordering::SeqCst));
+        let began = now();
+        let outages = self.outages.load(Ordering::SeqCst);
         match cache.get(key) {
             Ok(None) => {}
             Ok(value) => {
@@ -131,7 +133,7 @@ impl Applications {
         let has_failed = cache.set(key, &value).is_err();
         // A marker does not protect a fill during which its server or the router fails. The application then
         // deletes the value itself.
-        let was_calm = outages % 2 == 0 && outages == self.outages.load(Ordering::SeqCst);
+        let was_calm = outages.is_multiple_of(2) && outages == self.outages.load(Ordering::SeqCst);
         if has_failed || !was_calm || began.elapsed() > QUICK_FILL {
             eventually(TIMEOUT, "a late value is taken back", || {
                 let deleted = cache.delete(key).map_err(|error| error.to_string())?;
@@ -311,11 +313,13 @@ fn play(kind: Kind, layout: &'static str, restarts: u64, seed: u64) {
         Ok(cluster) => cluster,
         Err(why) => return crate::skipped(&format!("{kind:?}"), &why),
     };
-    let (applications, address) = (Applications::default(), cluster.database.address());
+    let applications = Applications::default();
+    let address = cluster.database.address();
     let mut random = SmallRng::seed_from_u64(seed);
     let mut told = Vec::new();
     thread::scope(|threads| {
-        let (applications, address) = (&applications, &address);
+        let applications = &applications;
+        let address = &address;
         let _end = End(applications);
         for number in 0..READERS {
             let mut sockets = cluster.sockets();

@@ -27,10 +27,8 @@ impl Setting {
         for table in tables {
             sql.query(table);
         }
-        let (server, directory) = (
-            Process::start(Program::CacheNode, &["-t", "1"]),
-            TempDir::new().expect("a scratch folder"),
-        );
+        let server = Process::start(Program::CacheNode, &["-t", "1"]);
+        let directory = TempDir::new().expect("a scratch folder");
         let more = ["--sharded", &server.addr().to_string()];
         let router = router(directory.path(), 0, rules, &more, &database.url());
         wait_for_a_reader(std::slice::from_ref(&router));

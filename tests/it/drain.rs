@@ -132,7 +132,8 @@ fn a_router_that_stops_serves_all_clients_until_a_lock_is_released() {
 #[ignore = "slow"]
 fn a_client_that_only_fills_the_cache_with_add_is_not_waited_for() {
     let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
-    let (mut filler, mut router) = (cluster.client(), cluster.router.take().expect("a router"));
+    let mut filler = cluster.client();
+    let mut router = cluster.router.take().expect("a router");
     filler.exchange("add post 0 30 1\r\n1\r\n", "STORED\r\n");
     filler.exchange("delete post\r\n", "DELETED\r\n");
     for (key, pause_ms) in [("a", 1100), ("b", 1100), ("c", 0)] {

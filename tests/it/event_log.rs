@@ -82,8 +82,10 @@ fn a_crash_is_logged_once_with_its_error_and_its_loss_even_without_an_admin_addr
 #[test]
 #[ignore = "waits for timeouts, and for the hit rate"]
 fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_restart_of_the_router() {
-    let (server, state) = (node(), tempfile::tempdir().expect("a directory"));
-    let (list, state) = (format!("a={}", server.addr()), state.path().display().to_string());
+    let server = node();
+    let state = tempfile::tempdir().expect("a directory");
+    let list = format!("a={}", server.addr());
+    let state = state.path().display().to_string();
     let args = ["--log-format", "json", "--sharded", &list, "--state", &state];
     let start = || Process::start(Program::Router, &[&args[..], &DEFAULT_TIMEOUTS].concat());
     let mut first = start();
@@ -136,7 +138,8 @@ fn a_stall_is_logged_with_its_cause_and_its_whole_length_and_cost_across_a_resta
 #[test]
 #[ignore = "waits for a resize"]
 fn a_resize_is_logged_with_its_servers() {
-    let (servers, new) = ([node(), node()], node());
+    let servers = [node(), node()];
+    let new = node();
     let args = ["--log-format", "json", "--sharded", &server_list(&servers)];
     let router = Process::start(Program::Router, &args);
     settle(&router);

@@ -46,7 +46,8 @@ fn router_with_state(directory: &TempDir, args: &[&str]) -> Process {
 #[test]
 fn writes_for_a_dead_server_get_the_replies_of_the_setting() {
     for (setting, answered) in [("error", 0), ("not-stored", 3), ("miss", WRITES.len())] {
-        let (mut servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
+        let mut servers = nodes(1);
+        let directory = TempDir::new().expect("a scratch folder");
         let args = ["--sharded", &server_list(&servers), "--set-errors", setting];
         let router = router_with_state(&directory, &args);
         let mut client = Client::behind_router(router.addr());
@@ -134,7 +135,8 @@ fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_che
     ] {
         for newer in [Some("newer"), None] {
             let server = Process::start(Program::CacheNode, &["-I", "1k"]);
-            let (address, (deletes, has_deleted)) = (server.addr(), std::sync::mpsc::channel());
+            let address = server.addr();
+            let (deletes, has_deleted) = std::sync::mpsc::channel();
             // These stores stand for those of another router.
             let to_server = relay(address, move |_, text| {
                 if text.contains("too large") {
@@ -169,7 +171,8 @@ fn the_clean_up_of_a_refused_set_spares_only_a_value_that_arrives_during_its_che
 #[test]
 #[ignore = "slow"]
 fn a_server_that_keeps_stalling_is_set_aside_and_returns_without_old_values() {
-    let (mut servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let mut servers = nodes(2);
+    let directory = TempDir::new().expect("a scratch folder");
     let args = [
         "--sharded",
         &server_list(&servers),
@@ -226,7 +229,8 @@ fn an_operator_ends_the_wait_for_a_router_that_is_gone() {
         return crate::skipped("a router that is gone for good", "no etcd");
     };
     let servers = nodes(3);
-    let (list, url) = (server_list(&servers[..2]), etcd.url());
+    let list = server_list(&servers[..2]);
+    let url = etcd.url();
     let args = [
         "--sharded",
         &list,

@@ -251,12 +251,16 @@ fn no_client_reads_an_old_value_while_others_write_and_the_node_restarts() {
         let ends = AtomicBool::new(false);
         thread::scope(|scope| {
             for writer in 0..WRITERS {
-                let (node, versions, ends) = (&node, &versions, &ends);
+                let node = &node;
+                let versions = &versions;
+                let ends = &ends;
                 scope.spawn(move || write(node, versions, writer, round, ends));
             }
             let readers: Vec<_> = (0..2)
                 .map(|reader| {
-                    let (node, versions, ends) = (&node, &versions, &ends);
+                    let node = &node;
+                    let versions = &versions;
+                    let ends = &ends;
                     scope.spawn(move || read(node, versions, round * 2 + reader, ends))
                 })
                 .collect();

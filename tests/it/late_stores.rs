@@ -33,7 +33,9 @@ impl Cluster {
         // Without the repeat, only a marker can stop a store after a TRUNCATE.
         fs::write(path("rules.toml"), format!("repeat_after = '0s'\n{RULES}")).expect("written");
         let routers = ["a", "b"].map(|name| {
-            let (config, rules, state) = (config.to_string(), path("rules.toml"), path(name));
+            let config = config.to_string();
+            let rules = path("rules.toml");
+            let state = path(name);
             let args = [
                 "-t",
                 "1",
@@ -182,7 +184,8 @@ fn a_lease_route_drops_the_stores_of_all_readers_from_before_a_delete() {
 fn a_lock_by_add_has_one_holder_also_if_clients_read_it_first() {
     let route = json!({"type": "LeaseRoute", "target": "PoolRoute|main", "wait": "1ms"});
     let cluster = Cluster::start(Program::CacheNode, 1, &route, &[]);
-    let (is_held, taken) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    let is_held = &AtomicBool::new(false);
+    let taken = &AtomicUsize::new(0);
     thread::scope(|threads| {
         for (number, mut client) in [cluster.clients(), cluster.clients()]
             .into_iter()
@@ -260,7 +263,8 @@ fn a_full_server_keeps_the_marker_while_it_evicts_older_items() {
     for program in [Program::CacheNode, Program::Memcached] {
         let cluster = Cluster::start(program, 1, &json!("PoolRoute|main"), &[]);
         let mut servers = (cluster.servers.each_ref()).map(|server| Client::connect(server.addr()));
-        let (value, mut names) = ("x".repeat(100_000), 0..);
+        let value = "x".repeat(100_000);
+        let mut names = 0..;
         let mut evict = |more: u64| {
             for server in &mut servers {
                 let wanted = server.stat("evictions") + more;
@@ -426,7 +430,7 @@ fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
     }
     let directory = TempDir::new().expect("a scratch folder");
     let [clock, next, rules] =
-        ["clock", "next", "rules"].map(|it| directory.path().join(it).display().to_string());
+        ["clock", "next", "rules"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&rules, format!("repeat_after = '0s'\n{RULES}")).expect("written");
     for offset in ["-300", "+300"] {
         fs::write(&clock, offset).expect("written");
@@ -440,12 +444,14 @@ fn late_stores_are_dropped_after_the_clock_of_a_router_was_corrected() {
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
         ];
         let routers = [&wrong_clock[..], &[]].map(|env| Process::start_with_env(Program::Router, &args, env));
-        let [right_time, wrong_time] = [1, 0].map(|it| Client::connect(routers[it].addr()).stat("time"));
+        let [right_time, wrong_time] =
+            [1, 0].map(|index| Client::connect(routers[index].addr()).stat("time"));
         assert!(wrong_time.abs_diff(right_time) > 100, "libfaketime has no effect");
         fs::write(&next, "+0").expect("written");
         fs::rename(&next, &clock).expect("renamed");
         for (id, [reader, deleter]) in [[0, 1], [1, 0]].into_iter().enumerate() {
-            let (mut client, key) = (Client::connect(routers[reader].addr()), format!("user:{id}"));
+            let mut client = Client::connect(routers[reader].addr());
+            let key = format!("user:{id}");
             assert_eq!(client.get(&key), None);
             let event = json!({"op": "c", "after": {"id": id}, "source": {"table": "users"}});
             assert_eq!(

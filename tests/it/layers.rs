@@ -144,7 +144,7 @@ impl Modules {
         Self(modules)
     }
 
-    /// The imports between the modules of `folder`.
+    /// The imports between the modules of `directory`.
     fn imports(&self, directory: &[String]) -> Imports {
         let depth = directory.len();
         let is_module = |name: &String| {
@@ -178,7 +178,7 @@ impl Modules {
         imports
     }
 
-    /// Lists each import between the modules of `folder` that does not go to a lower layer.
+    /// Lists each import between the modules of `directory` that does not go to a lower layer.
     fn upward_imports(&self, directory: &[&str]) -> Vec<String> {
         let directory: ItemPath = directory.iter().map(|name| (*name).to_owned()).collect();
         let paragraphs = self.0[&directory].split("\n\n").enumerate();
@@ -220,7 +220,8 @@ impl Modules {
 
 /// Whether a chain of imports leads from `start` to `goal`.
 fn reaches(imports: &Imports, start: &String, goal: &String) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![start];
     while let Some(module) = next.pop() {
         next.extend(imports[module].iter().filter(|to| seen.insert(*to)));
     }

@@ -80,7 +80,8 @@ fn servers_with_tls_and_a_login_are_sized_although_they_evict_nothing() {
         Program::CacheNode,
         &["-m", "8", "-t", "1", "-Z", "-o", &tls, "-Y", &users],
     )];
-    let (address, ca) = (node[0].addr().to_string(), cert("root.pem"));
+    let address = node[0].addr().to_string();
+    let ca = cert("root.pem");
     let file = directory.path().join("recording.csv").display().to_string();
     let access = ["--tls-ca", &ca, "--login", &users];
     assert!(loadtest(&[&["forecast", "--servers", &address], &access[..2]], 1).contains("--login"));
@@ -178,7 +179,8 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
     let named = ["a", "b", "c"].iter().zip(&servers);
     let named = Vec::from_iter(named.map(|(name, server)| format!("{name}={}", server.addr()))).join(",");
     let router = Process::start(Program::Router, &["--sharded", &named]);
-    let (mut client, directory) = (Client::connect(router.addr()), TempDir::new().expect("a folder"));
+    let mut client = Client::connect(router.addr());
+    let directory = TempDir::new().expect("a folder");
     let keys = Vec::from_iter((0..300).map(|number| format!("user:{number}")));
     for key in &keys {
         client.set(key, "value");
@@ -208,15 +210,11 @@ fn a_recording_asks_for_the_names_of_servers_and_then_finds_their_hash() {
 #[ignore = "slow"]
 fn a_recording_of_a_pool_with_replicas_has_each_request_once_and_knows_the_replicas() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
-    let (list, directory) = (
-        tests::cluster::server_list(&servers),
-        TempDir::new().expect("a folder"),
-    );
+    let list = tests::cluster::server_list(&servers);
+    let directory = TempDir::new().expect("a folder");
     let router = Process::start(Program::Router, &["--sharded", &list, "--copies", "2"]);
-    let (mut client, file) = (
-        Client::connect(router.addr()),
-        directory.path().join("mine.csv").display().to_string(),
-    );
+    let mut client = Client::connect(router.addr());
+    let file = directory.path().join("mine.csv").display().to_string();
     std::thread::scope(|scope| {
         let record = scope.spawn(|| {
             loadtest(

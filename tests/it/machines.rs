@@ -30,7 +30,8 @@ struct Site {
 
 impl Site {
     fn start() -> (Self, [Process; 3]) {
-        let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+        let servers = nodes(3);
+        let directory = TempDir::new().expect("a scratch folder");
         let mut site = Self {
             servers,
             directory,
@@ -46,12 +47,13 @@ impl Site {
 
     /// Starts the router with this state directory. Those whose name begins with `first` have `own`.
     fn boot(&self, name: &str, admin: Option<SocketAddr>) -> Process {
-        let coordinator = match self.first.filter(|_| !name.starts_with("first")) {
-            Some(first) => format!("http://{first}"),
-            None => "own".to_owned(),
+        let coordinator = match self.first {
+            Some(first) if !name.starts_with("first") => format!("http://{first}"),
+            _ => "own".to_owned(),
         };
         let admin = admin.map_or_else(|| "127.0.0.1:0".to_owned(), |admin| admin.to_string());
-        let (list, state) = (server_list(&self.servers), self.directory.path().join(name));
+        let list = server_list(&self.servers);
+        let state = self.directory.path().join(name);
         let state = state.to_str().expect("a plain path");
         let args = [
             "--sharded",

@@ -34,7 +34,9 @@ fn extstore_adds_to_the_evictions_and_not_to_the_memory() {
         directory.path().display()
     );
     let server = Process::start(Program::Memcached, &["-m", "32", "-o", &disk]);
-    let (router, mut direct, mut keys) = (router_of(&server), Client::connect(server.addr()), 0..);
+    let router = router_of(&server);
+    let mut direct = Client::connect(server.addr());
+    let mut keys = 0..;
     let evicted = eventually(TIMEOUT, "extstore evicts", || {
         for key in keys.by_ref().take(20) {
             direct
@@ -74,7 +76,8 @@ fn a_flush_that_the_server_refuses_is_no_event() {
         }
         for (args, flushes) in [(&["-F"][..], 0.0), (&[], 1.0)] {
             let server = Process::start(program, args);
-            let (router, mut direct) = (router_of(&server), Client::connect(server.addr()));
+            let router = router_of(&server);
+            let mut direct = Client::connect(server.addr());
             let mut client = Client::connect(router.addr());
             // The router has read the statistics anew once it exports a memory that only later stores explain.
             let mut reads_stats_after = |direct: &mut Client, keys: std::ops::Range<u32>| {

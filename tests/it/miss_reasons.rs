@@ -109,7 +109,8 @@ fn router(servers: &[Process], options: &[&str]) -> Process {
 fn everyday_misses_have_their_reasons(program: Program) {
     let server = [Process::start(program, &["-m", "8", "-t", "1"])];
     let router = router(&server, &[]);
-    let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+    let mut misses = Misses::at(&router);
+    let mut client = Client::connect(router.addr());
     store(&router, &keys(":1:user:", 10));
     assert_eq!(misses.read(&keys(":1:user:", 30), "compulsory"), 20);
     client.exchange("delete :1:user:0\r\n", "DELETED\r\n");
@@ -192,7 +193,8 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
 fn a_flush_and_a_cold_change_cost_hits_and_a_warm_change_costs_none() {
     let servers = [(); 4].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let router = router(&servers[..2], &[]);
-    let (mut misses, users) = (Misses::at(&router), keys("user:", 100));
+    let mut misses = Misses::at(&router);
+    let users = keys("user:", 100);
     store(&router, &users);
     Client::connect(servers[0].addr()).exchange("flush_all\r\n", "OK\r\n");
     expect_price(&router, "emptied n0", misses.read(&users, "invalidated"));
@@ -252,7 +254,8 @@ fn stores_without_effect_count_as_none_and_are_named() {
     {
         let server = [Process::start(program, &["-t", "1"])];
         let router = router(&server, &["-I", "2MiB"]);
-        let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+        let mut misses = Misses::at(&router);
+        let mut client = Client::connect(router.addr());
         let set = |key, len, end| format!("set {key} 0 0 {len}{end}\r\n{}\r\n", "x".repeat(len));
         let refusal = "SERVER_ERROR object too large for cache\r\n";
         client.exchange(
@@ -285,7 +288,8 @@ fn rebooted(has_readers: bool) -> ([Process; 2], tempfile::TempDir) {
     let mut servers = [(); 2].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));
     let directory = tempfile::tempdir().expect("a folder");
     let state = ["--state", directory.path().to_str().expect("a plain path")];
-    let (mut first, users) = (router(&servers, &state), keys("user:", 100));
+    let mut first = router(&servers, &state);
+    let users = keys("user:", 100);
     store(&first, &users);
     eventually(TIMEOUT, "both servers are in two steps of the charts", || {
         if has_readers {
@@ -364,7 +368,8 @@ fn a_router_that_restarts_with_its_servers_prices_that_and_advises_no_replicas()
 fn the_evictions_after_a_removal_count_for_its_price() {
     let servers = [(); 3].map(|()| Process::start(Program::CacheNode, &["-m", "8", "-t", "1"]));
     let router = router(&servers, &[]);
-    let (mut misses, mut client) = (Misses::at(&router), Client::connect(router.addr()));
+    let mut misses = Misses::at(&router);
+    let mut client = Client::connect(router.addr());
     let users = keys("user:", 380);
     users.iter().for_each(|key| client.set(key, vec![b'x'; 45_000]));
     assert_eq!(misses.read(&users, "evicted"), 0);
@@ -377,10 +382,8 @@ fn the_evictions_after_a_removal_count_for_its_price() {
 
 #[test]
 fn only_a_request_with_the_token_gets_whole_keys() {
-    let (server, directory) = (
-        [Process::start(Program::CacheNode, &["-t", "1"])],
-        tempfile::tempdir().expect("a folder"),
-    );
+    let server = [Process::start(Program::CacheNode, &["-t", "1"])];
+    let directory = tempfile::tempdir().expect("a folder");
     let [token, state] = ["token", "state"].map(|name| directory.path().join(name).display().to_string());
     let secret = "t".repeat(32);
     fs::write(&token, &secret).expect("written");
@@ -436,10 +439,8 @@ fn only_a_request_with_the_token_gets_whole_keys() {
 
 #[test]
 fn the_charts_of_an_earlier_release_open() {
-    let (server, directory) = (
-        [Process::start(Program::CacheNode, &[])],
-        tempfile::tempdir().expect("a folder"),
-    );
+    let server = [Process::start(Program::CacheNode, &[])];
+    let directory = tempfile::tempdir().expect("a folder");
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/history-1/history");
     fs::copy(stored, directory.path().join("history")).expect("a copy");
     let router = router(

@@ -149,7 +149,8 @@ fn a_saved_pending_delete_is_acknowledged_and_survives_a_router_crash() {
         return;
     };
     let directory = TempDir::new().expect("a scratch folder");
-    let (list, state) = (server_list(&servers), directory.path().display().to_string());
+    let list = server_list(&servers);
+    let state = directory.path().display().to_string();
     let args = [
         "--sharded",
         &list,
@@ -193,7 +194,8 @@ fn no_router_reads_a_key_that_another_router_deleted() {
     let (Ok(etcd), Some(servers)) = (Etcd::start(), start(Program::Memcached)) else {
         return crate::skipped("routers that tell each other", "no etcd or no memcached");
     };
-    let (list, url) = (server_list(&servers), etcd.url());
+    let list = server_list(&servers);
+    let url = etcd.url();
     let args = [
         "--sharded",
         &list,

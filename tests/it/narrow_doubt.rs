@@ -255,7 +255,8 @@ fn return_from_a_snapshot(unseen_restarts: usize) {
         node.wait(TIMEOUT);
     };
     let start = |items: &Path| {
-        let (port, flags) = (address.port().to_string(), flags(items));
+        let port = address.port().to_string();
+        let flags = flags(items);
         let args = [
             &["-l", "127.0.0.1", "-p", &port][..],
             &flags.each_ref().map(String::as_str),

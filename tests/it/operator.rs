@@ -131,10 +131,8 @@ fn changes_keep_all_hits_and_outlive_a_restart_of_the_routers() {
     for routers in [1, 2] {
         let mut fleet = fleet(4, routers, &[]);
         let last = routers - 1;
-        let (third, moved) = (
-            fleet.listed(&[2]).remove(0),
-            format!("n1={}", fleet.link(3).addr()),
-        );
+        let third = fleet.listed(&[2]).remove(0);
+        let moved = format!("n1={}", fleet.link(3).addr());
         store(fleet.router(0).expect("it runs"), "k");
 
         let router = fleet.router(last).expect("it runs");

@@ -125,7 +125,8 @@ fn removing_many_servers_at_once_needs_force() {
 fn an_unreachable_or_wrong_coordinator_is_reported_and_a_new_router_is_not_ready() {
     let servers = nodes(1);
     let plain = router(&["--sharded", &server_list(&servers)]);
-    let (nobody, older) = ("127.0.0.1:1".to_owned(), plain.admin().to_string());
+    let nobody = "127.0.0.1:1".to_owned();
+    let older = plain.admin().to_string();
     for (coordinator, complaint) in [
         (format!("etcd://{nobody}"), "does not answer"),
         (format!("etcd://{older}"), "etcd 3.4 or newer"),
@@ -162,9 +163,12 @@ fn etcd_over_tls_needs_the_right_ca_and_login() {
     ] {
         etcd.ask(&format!("/v3/auth/{path}"), body);
     }
-    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(1);
+    let directory = TempDir::new().expect("a scratch folder");
     let login = directory.path().join("login").display().to_string();
-    let (first, url, root) = (server_list(&servers), etcd.secured_url(), cert("root.pem"));
+    let first = server_list(&servers);
+    let url = etcd.secured_url();
+    let root = cert("root.pem");
     let of_etcd = ["--sharded", &first, "--coordinator", &url];
     let with = |more: &[&str]| router(&[&of_etcd, more].concat());
     let (_, _, complaint) = run_to_end(Program::Router, &of_etcd);
@@ -184,7 +188,8 @@ fn a_cluster_survives_an_etcd_that_lost_everything() {
         return crate::skipped("an etcd that loses everything", "there is none");
     };
     let servers = nodes(4);
-    let (url, first) = (etcd.url(), server_list(&servers[..2]));
+    let url = etcd.url();
+    let first = server_list(&servers[..2]);
     let start = || router(&["--sharded", &first, "--coordinator", &url]);
     let routers = [start(), start()];
     let mut clients = [0, 1].map(|router: usize| Client::connect(routers[router].addr()));

@@ -115,7 +115,8 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
         Program::Router,
         &[&DEFAULT_TIMEOUTS[..], &["-t", "1", "--sharded", &servers]].concat(),
     );
-    let (address, is_over) = (router.addr(), AtomicBool::new(false));
+    let address = router.addr();
+    let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..80 {
             scope.spawn(|| {
@@ -184,7 +185,9 @@ fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {
 #[test]
 fn the_figures_for_top_name_large_values_that_are_carried_only_once() {
     let cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &["-t", "1"]);
-    let (mut client, mut direct, large) = (cluster.client(), cluster.server_client(0), vec![b'x'; 500_000]);
+    let mut client = cluster.client();
+    let mut direct = cluster.server_client(0);
+    let large = vec![b'x'; 500_000];
     client.set("written", &large);
     for key in ["plain", "meta", "first", "second"] {
         direct.set(key, &large);

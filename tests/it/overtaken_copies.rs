@@ -51,7 +51,8 @@ fn a_copy_does_not_end_the_pending_delete_of_a_newer_write() {
     };
 
     let directory = TempDir::new().expect("a scratch folder");
-    let (list, state) = (format!("old={to_old}"), directory.path().display().to_string());
+    let list = format!("old={to_old}");
+    let state = directory.path().display().to_string();
     let args = [
         "--sharded",
         &list,

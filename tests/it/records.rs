@@ -33,8 +33,10 @@ fn state(directory: &TempDir, name: &str) -> String {
 #[ignore = "slow"]
 fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
     for coordinator in [&[][..], &["--coordinator", "own"]] {
-        let (mut servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
-        let (first, state) = (server_list(&servers), state(&directory, "router"));
+        let mut servers = nodes(2);
+        let directory = TempDir::new().expect("a scratch folder");
+        let first = server_list(&servers);
+        let state = state(&directory, "router");
         let start =
             |more: &[&str]| router(&[&["--sharded", &first, "--state", &state], coordinator, more].concat());
         let mut slow = start(&["--migration-rate", "1"]);
@@ -58,7 +60,8 @@ fn a_router_that_is_killed_while_it_copies_copies_the_rest_after_its_restart() {
 #[test]
 #[ignore = "slow"]
 fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
     let state = state(&directory, "router");
     let start = |count: usize, more: &[&str]| {
         let list = server_list(&servers[..count]);
@@ -85,7 +88,8 @@ fn a_change_of_a_pool_with_tags_outlasts_any_number_of_restarts() {
 #[test]
 #[ignore = "slow"]
 fn a_list_that_was_edited_while_the_router_was_stopped_costs_no_hits() {
-    let (servers, directory) = (nodes(4), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(4);
+    let directory = TempDir::new().expect("a scratch folder");
     let state = state(&directory, "router");
     let start = |count| router(&["--sharded", &server_list(&servers[..count]), "--state", &state]);
     write(&mut Client::connect(start(3).addr()), "kept");
@@ -129,8 +133,10 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
     let Ok(etcd) = Etcd::start() else {
         return crate::skipped("an etcd", "there is none");
     };
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
-    let (first, url) = (server_list(&servers[..2]), etcd.url());
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
+    let first = server_list(&servers[..2]);
+    let url = etcd.url();
     let start = |name| {
         router(&[
             "--sharded",
@@ -165,7 +171,8 @@ fn a_router_that_restarts_without_its_coordinator_uses_the_list_that_it_saved() 
 #[ignore = "slow"]
 fn a_server_that_left_is_emptied_when_it_returns_after_any_number_of_restarts() {
     for kind in ["--sharded", "--replicated"] {
-        let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let servers = nodes(2);
+        let directory = TempDir::new().expect("a scratch folder");
         let state = state(&directory, "router");
         let start = |count| {
             router(&[
@@ -215,7 +222,8 @@ fn give(file: &Path, servers: &[Process], route: &Value) {
 #[test]
 #[ignore = "slow"]
 fn routes_that_move_keys_wait_until_all_routers_have_them() {
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
     let files = ["early.json", "late.json"].map(|name| directory.path().join(name));
     let (sharded, replicated) = (json!("PoolRoute|main"), json!("ReplicatedPoolRoute|main"));
     let start = |file: &Path, coordinator: &str| {
@@ -258,7 +266,8 @@ fn routes_that_move_keys_wait_until_all_routers_have_them() {
 
 #[test]
 fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
-    let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(2);
+    let directory = TempDir::new().expect("a scratch folder");
     let give = |router: usize, used: &str, unused: &str| {
         let pool = |server: &Process| json!({"servers": [server.addr().to_string()]});
         let route = json!({
@@ -305,7 +314,8 @@ fn keys_move_to_another_pool_only_when_all_routers_have_the_edit() {
 #[test]
 #[ignore = "slow"]
 fn keys_are_changed_in_another_way_only_when_all_routers_have_the_edit() {
-    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(1);
+    let directory = TempDir::new().expect("a scratch folder");
     let give = |router: usize, prefix: &str| {
         let route = match prefix {
             "" => json!("PoolRoute|a"),
@@ -384,7 +394,8 @@ fn a_router_that_has_missed_a_switch_does_not_serve_by_the_former_routes() {
             );
         };
         let start = |router: &str| {
-            let (file, state) = (file(router), state(&directory, router));
+            let file = file(router);
+            let state = state(&directory, router);
             let own = ["-t", "1", "-c", &file, "--state", &state, "--config-poll", "50ms"];
             let shared = ["--coordinator", &etcd.url(), "--cluster", name];
             Process::start(Program::Router, &[&own[..], &shared].concat())
@@ -454,7 +465,8 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a stored folder") {
         let entry = entry.expect("a file");
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         match from.is_dir() {
             true => copy_directory(&from, &to),
             false => drop(fs::copy(from, to).expect("a copy")),
@@ -504,10 +516,8 @@ fn changes_that_earlier_processes_have_stored_continue() {
         },
         "route": {"type": "PrefixSelectorRoute", "policies": {"two:": "PoolRoute|two"}, "wildcard": "PoolRoute|one"},
     });
-    let (two_pools, three) = (
-        two_pools.to_string(),
-        "a=127.0.0.1:26001,b=127.0.0.1:26002,c=127.0.0.1:26003",
-    );
+    let two_pools = two_pools.to_string();
+    let three = "a=127.0.0.1:26001,b=127.0.0.1:26002,c=127.0.0.1:26003";
     for (name, args, pools) in [
         (
             "coordinator-records-2",

@@ -51,7 +51,8 @@ fn routers(servers: &[Process], count: usize, directory: &std::path::Path, agree
 
 /// Starts a thread that sets, gets and touches keys through one router until `over` is set.
 fn traffic(router: &Process, seed: usize, over: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
-    let (addr, over) = (router.addr(), Arc::clone(over));
+    let addr = router.addr();
+    let over = Arc::clone(over);
     thread::spawn(move || {
         let mut client = Client::connect(addr);
         for turn in (seed..).step_by(7) {

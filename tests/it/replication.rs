@@ -187,7 +187,8 @@ fn one_client_may_recache_a_stale_item_although_its_server_was_late() {
     let args = ["-t", "1"];
     let cluster = Cluster::routed(Layout::Replicated, Program::CacheNode, 2, &args);
     crate::operator_mistakes::says(cluster.router(), r#""full":2"#);
-    let (mut client, mut servers) = (cluster.client(), servers(&cluster));
+    let mut client = cluster.client();
+    let mut servers = servers(&cluster);
     let mut keys = Vec::from_iter((0..40).map(|index| format!("key-{index}")));
     for key in &keys {
         client.exchange(format!("ms {key} 1\r\nv\r\nmd {key} I\r\n"), "HD\r\nHD\r\n");

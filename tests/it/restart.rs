@@ -26,7 +26,8 @@ const EXIT_DEADLINE: Duration = Duration::from_secs(30);
 const ITEMS: usize = 2000;
 
 fn start_on(port: u16, directory: &Path, args: &[&str]) -> Process {
-    let (port, directory) = (port.to_string(), directory.to_str().expect("a plain path"));
+    let port = port.to_string();
+    let directory = directory.to_str().expect("a plain path");
     let mut all = vec![
         "-l",
         "127.0.0.1",
@@ -498,10 +499,8 @@ fn a_restart_needs_no_second_copy_of_the_memory() {
     assert!(full > 130 << 20, "{full}");
     stop(&mut process);
     let process = start_on(0, directory.path(), &args);
-    let (peak, items) = (
-        process.memory("VmHWM"),
-        Client::connect(process.addr()).stat("curr_items"),
-    );
+    let peak = process.memory("VmHWM");
+    let items = Client::connect(process.addr()).stat("curr_items");
     assert!(items > 100_000, "{items}");
     assert!(
         peak < full + (16 << 20),

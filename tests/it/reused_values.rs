@@ -33,7 +33,8 @@ fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
     if !has_helm() {
         return;
     }
-    let (chart, directory) = (ops().join("helm/hearth"), TempDir::new().expect("a folder"));
+    let chart = ops().join("helm/hearth");
+    let directory = TempDir::new().expect("a folder");
     let copy = directory.path().join("hearth");
     let copied = Command::new("cp").arg("-RL").arg(&chart).arg(&copy).status();
     assert!(copied.expect("cp starts").success());

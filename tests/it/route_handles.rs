@@ -129,7 +129,9 @@ fn a_cold_pool_is_filled_with_flags_and_ttl() {
             "s": {"type": "StagingRoute", "warm": "PoolRoute|B", "staging": "PoolRoute|A"},
             "l": {"type": "L1L2CacheRoute", "l1": "PoolRoute|A", "l2": "PoolRoute|B", "upgradingL1Exptime": 50}}}"#,
     );
-    let (mut client, mut filled, mut source) = (house.client(), house.node(0), house.node(1));
+    let mut client = house.client();
+    let mut filled = house.node(0);
+    let mut source = house.node(1);
     // Allow one extra second, because the router and both nodes each round to whole seconds.
     for (key, least, most) in [("w1", 95, 101), ("s1", 95, 101), ("l1", 45, 51)] {
         source.exchange(format!("set {key} 77 100 5\r\nvalue\r\n"), "STORED\r\n");

@@ -23,7 +23,8 @@ fn the_former_process_of_a_router_does_not_count_as_unregistered() {
         agreement: Agreement::First,
         args: Vec::new(),
     };
-    let (mut fleet, within) = (Fleet::start(plan, &[0]), Duration::from_secs(60));
+    let mut fleet = Fleet::start(plan, &[0]);
+    let within = Duration::from_secs(60);
     let reaches_store = |fleet: &Fleet, wanted: bool| {
         eventually(
             within,

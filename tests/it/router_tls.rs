@@ -195,10 +195,8 @@ fn certificates_that_openssl_accepts_work_on_both_sides() {
 
 #[test]
 fn each_pool_has_its_own_tls_settings() {
-    let (plain, secure) = (
-        Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]),
-        node(""),
-    );
+    let plain = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+    let secure = node("");
     let directory = TempDir::new().expect("a scratch folder");
     let file = directory.path().join("router.json");
     let config = format!(

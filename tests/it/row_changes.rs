@@ -204,7 +204,8 @@ fn mistakes_in_rules_are_named_and_corrected_while_the_router_runs() {
 fn an_update_without_old_values_gets_a_warning_and_a_large_list_needs_little_memory() {
     let directory = TempDir::new().expect("a scratch folder");
     let node = Process::start(Program::CacheNode, &["-t", "1"]);
-    let (servers, rules) = (node.addr().to_string(), rules(&directory, RULES));
+    let servers = node.addr().to_string();
+    let rules = rules(&directory, RULES);
     let router = Process::start(
         Program::Router,
         &["--sharded", &servers, "--invalidation-rules", &rules],

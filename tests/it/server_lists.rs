@@ -104,7 +104,8 @@ fn a_server_keeps_its_items_when_its_address_is_spelled_differently() {
 #[ignore = "slow"]
 fn a_router_whose_own_list_is_empty_migrates_and_refills_the_pool_of_its_cluster() {
     for replicas in [1, 2] {
-        let (mut servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+        let mut servers = nodes(3);
+        let directory = TempDir::new().expect("a scratch folder");
         let state = directory.path().join("state");
         let start = |listed: Vec<String>| {
             let pool = serde_json::json!({"servers": listed, "hash": "rendezvous", "copies": replicas});
@@ -350,7 +351,11 @@ fn routers_of_a_cluster_give_the_server_list_the_same_version() {
         let mut agreed = None;
         eventually(TIMEOUT, "both give the list the same version", || {
             let (one, other) = (cluster(&first), cluster(&second));
-            agreed = Some(one.clone()).filter(|_| one == other && one.0 > last);
+            agreed = if one == other && one.0 > last {
+                Some(one.clone())
+            } else {
+                None
+            };
             agreed.as_ref().map(drop).ok_or(format!("{one:?}, {other:?}"))
         });
         agreed.expect("it was awaited")

@@ -104,7 +104,8 @@ impl View<'_> {
             TIMEOUT,
             &format!("{title} in {dashboard}.json for {}", self.cluster),
             || {
-                let (lines, wanted) = (self.lines(&query), wanted());
+                let lines = self.lines(&query);
+                let wanted = wanted();
                 let is_right =
                     !lines.is_empty() && (lines.iter().sum::<f64>() - wanted).abs() <= 0.02 * wanted;
                 is_right.then_some(()).ok_or(format!("{lines:?}, not {wanted}"))
@@ -334,7 +335,8 @@ fn each_series_is_limited_to_the_chosen_cluster_and_the_alerts_are_those_of_the_
             .iter()
             .filter(|asked| !asked.place.ends_with("\"cluster\""))
         {
-            let (place, query) = (&asked.place, &asked.text);
+            let place = &asked.place;
+            let query = &asked.text;
             assert_eq!(
                 query.matches("cluster=~\"$cluster\"").count(),
                 query.matches('{').count().max(1),

@@ -50,7 +50,8 @@ fn one_client_may_get_more_than_the_part_of_its_thread_while_the_router_has_room
     );
     let router = Process::start(Program::Router, &options.split(' ').collect::<Vec<_>>());
     let keys = Vec::from_iter((0..24).map(|number| format!("big{number}")));
-    let (mut writer, value) = (Client::behind_router(node.addr()), vec![b'b'; 1_000_000]);
+    let mut writer = Client::behind_router(node.addr());
+    let value = vec![b'b'; 1_000_000];
     keys.iter().for_each(|key| writer.set(key, &value));
     // The router expects small values for this client, so it requests all keys at once.
     let mut client = Client::connect(router.addr());
@@ -306,7 +307,8 @@ fn a_full_node_serves_many_readers_and_writers_of_large_values_in_little_more_th
     let flash = format!("--flash={}:256m", drive.path().display());
     for more in [&[][..], &[flash.as_str()]] {
         let node = Process::start(Program::CacheNode, &[&["-t", "2", "-m", "64"], more].concat());
-        let (mut first, value) = (Client::connect(node.addr()), vec![b'v'; 1_000_000]);
+        let mut first = Client::connect(node.addr());
+        let value = vec![b'v'; 1_000_000];
         for number in 0..80 {
             first.set(&format!("chunk{number}"), &value);
         }

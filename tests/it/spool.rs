@@ -487,7 +487,8 @@ fn one_spool_is_not_shared_by_two_routers() {
 #[ignore = "slow"]
 fn a_key_whose_turn_never_ends_does_not_hold_up_the_repair_of_others() {
     let args = [ALONE, &tests::process::DEFAULT_TIMEOUTS].concat();
-    let (replicas, keys) = (Replicas::start(2, 1, &args), keys(300));
+    let replicas = Replicas::start(2, 1, &args);
+    let keys = keys(300);
     let mut client = replicas.client(0);
     // The turn of the first key.
     let turn = "hearth.turn.259ad46d49d061f9";

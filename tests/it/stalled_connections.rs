@@ -85,10 +85,8 @@ fn check(pool: &str, program: Program) {
     let node = Process::start(program, &["-m", "64"]);
     let sidecar = Sidecar::start(node.addr());
     let directory = TempDir::new().expect("a scratch folder");
-    let (server, state) = (
-        format!("n0={}", sidecar.addr),
-        directory.path().display().to_string(),
-    );
+    let server = format!("n0={}", sidecar.addr);
+    let state = directory.path().display().to_string();
     let args = [
         pool,
         &server,
@@ -124,7 +122,8 @@ fn check(pool: &str, program: Program) {
         pause(Duration::from_millis(10));
     }
     let is_over = Arc::new(AtomicBool::new(false));
-    let (over, addr) = (Arc::clone(&is_over), router.addr());
+    let over = Arc::clone(&is_over);
+    let addr = router.addr();
     let reader = thread::spawn(move || {
         let mut client = Client::connect(addr);
         while !over.load(Ordering::SeqCst) {

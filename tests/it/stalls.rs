@@ -93,8 +93,10 @@ fn without_replicas_a_request_waits_two_seconds_and_its_server_is_then_down() {
 
 #[test]
 fn an_add_that_times_out_deletes_only_its_own_value_in_each_protocol() {
-    let (servers, directory) = (nodes(1), TempDir::new().expect("a scratch folder"));
-    let (list, state) = (server_list(&servers), directory.path().display().to_string());
+    let servers = nodes(1);
+    let directory = TempDir::new().expect("a scratch folder");
+    let list = server_list(&servers);
+    let state = directory.path().display().to_string();
     let args = [
         "--sharded",
         &list,
@@ -147,10 +149,8 @@ fn a_router_that_resumes_to_a_long_listen_queue_forgets_all_abandoned_sets() {
     const CLIENTS: usize = 3000;
     let servers = nodes(1);
     let router = router(&["--sharded", &server_list(&servers), "-t", "1"]);
-    let (mut direct, mut routed) = (
-        Client::connect(servers[0].addr()),
-        Client::behind_router(router.addr()),
-    );
+    let mut direct = Client::connect(servers[0].addr());
+    let mut routed = Client::behind_router(router.addr());
     eventually(TIMEOUT, "the router serves", || {
         match routed.ask("ms first 1\r\nx") {
             reply if reply == "HD" => Ok(()),

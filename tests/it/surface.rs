@@ -23,7 +23,8 @@ fn read(path: impl AsRef<Path>) -> String {
 
 /// The lines of a saved file that begin with `program`, without that word.
 fn saved(file: &str, program: &str) -> Vec<String> {
-    let (text, prefix) = (read(format!("surface/{file}")), format!("{program} "));
+    let text = read(format!("surface/{file}"));
+    let prefix = format!("{program} ");
     let lines = text.lines().filter_map(|line| line.strip_prefix(&prefix));
     let lines: Vec<String> = lines.map(str::to_owned).collect();
     assert!(!lines.is_empty(), "{file} has no line for {program}");
@@ -194,7 +195,8 @@ fn the_configuration_schema_keeps_its_settings() {
 
 /// The dotted path of each key in a `values.yaml`, which is indented by two spaces per level.
 fn chart_values(text: &str) -> BTreeSet<String> {
-    let (mut found, mut path) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut path = Vec::new();
     let settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     for (key, _) in settings.filter_map(|line| line.split_once(':')) {
         path.truncate((key.len() - key.trim_start().len()) / 2);

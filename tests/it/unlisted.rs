@@ -61,7 +61,8 @@ fn replace(fleet: &Fleet, server: usize, used: &[String]) {
             leader.ok_or_else(|| "no router says so".to_owned())
         });
         let [leader, other] = [leader, 1 - leader].map(|place| fleet.router(place).expect("it runs"));
-        let (mut client, mut share) = (Client::connect(other.addr()), Value::Null);
+        let mut client = Client::connect(other.addr());
+        let mut share = Value::Null;
         while !replacing.is_finished() {
             assert_eq!(hits(&mut client, used), used.len());
             if share.is_null() {

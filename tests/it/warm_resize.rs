@@ -73,7 +73,8 @@ impl Clients {
 
     fn write(&self, client: &mut Client, key: usize, known: &mut Known, how: &str) {
         let version = self.history.begin(key);
-        let (name, value) = (format!("key-{key}"), version.to_string());
+        let name = format!("key-{key}");
+        let value = version.to_string();
         let reply = match how {
             "delete" => client.ask(&format!("delete {name}")),
             how => client.ask(&format!("{how} {name} 0 0 {}\r\n{value}", value.len())),
@@ -140,7 +141,8 @@ impl Clients {
                 // Skew the distribution, so that some keys are much more popular than others.
                 let most = rng.random_range(0..KEYS);
                 let place = rng.random_range(0..=most);
-                let (key, known) = (worker * KEYS + place, &mut known[place]);
+                let key = worker * KEYS + place;
+                let known = &mut known[place];
                 match rng.random_range(0..100) {
                     0..4 => self.write(&mut client, key, known, "set"),
                     4..6 => self.write(&mut client, key, known, "delete"),
@@ -318,7 +320,8 @@ fn a_server_with_little_memory_and_room_on_its_disk_gets_every_item() {
     );
     let old = Process::start(Program::CacheNode, &["-m", "256", "-t", "1"]);
     let new = Process::start(Program::Memcached, &["-m", "64", "-t", "1", "-o", &disk]);
-    let (mut client, value) = (Client::connect(old.addr()), "v".repeat(10_000));
+    let mut client = Client::connect(old.addr());
+    let value = "v".repeat(10_000);
     (0..ITEMS).for_each(|key| client.set(&format!("key-{key}"), &value));
     let list = old.addr().to_string();
     let router = Process::start(Program::Router, &["--sharded", &list]);
@@ -344,7 +347,8 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
     let [old, new] = [(); 2].map(|()| Process::start(Program::Memcached, &["-m", "32", "-t", "1"]));
     let list = old.addr().to_string();
     let router = Process::start(Program::Router, &["--sharded", &list]);
-    let (mut client, value) = (Client::connect(router.addr()), "v".repeat(10_000));
+    let mut client = Client::connect(router.addr());
+    let value = "v".repeat(10_000);
     let keys = Vec::from_iter((0..3300).map(|key| format!("key-{key}")));
     for key in &keys {
         client.set(key, &value);
@@ -358,7 +362,8 @@ fn a_full_memcached_of_popular_items_fills_its_replacement() {
     );
     settle(&router);
     // The claims and the router's own items each take one of the 32 slab pages.
-    let (after, stored) = (hits(), Client::connect(new.addr()).stat("cas_hits"));
+    let after = hits();
+    let stored = Client::connect(new.addr()).stat("cas_hits");
     assert!(after * 32 >= before * 28, "{after} of {before} items");
     assert!(
         stored <= before as u64 + 100,
@@ -404,7 +409,8 @@ fn idle_items_are_not_copied_to_a_full_server() {
         stay.iter_mut().filter_map(idle).max().unwrap_or(0)
     };
     eventually(TIMEOUT, "the third server has the oldest items", || {
-        let (evicted, unused) = (evict(), filled.elapsed().as_secs());
+        let evicted = evict();
+        let unused = filled.elapsed().as_secs();
         if unused > evicted + 3 {
             Ok(())
         } else {

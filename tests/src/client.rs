@@ -263,7 +263,8 @@ impl Client {
                 return Err(io::Error::other(format!("asked for {keys:?}, got {text:?}")));
             };
             values.resize(place, None);
-            values.push(Some(self.try_read_data(length)?).filter(|_| !is_hidden));
+            let data = self.try_read_data(length)?;
+            values.push(if is_hidden { None } else { Some(data) });
         }
     }
 

@@ -147,7 +147,8 @@ impl Database {
     }
 
     fn initialized(self) -> Result<Self, String> {
-        let (kind, mut database) = (self.kind, self);
+        let kind = self.kind;
+        let mut database = self;
         let user = kind.user();
         let data = database.path("data");
         let made = match kind {
@@ -292,7 +293,8 @@ impl Database {
     #[track_caller]
     pub fn restart(&mut self) {
         self.kill();
-        let (socket, data) = (self.directory.path().display().to_string(), self.path("data"));
+        let socket = self.directory.path().display().to_string();
+        let data = self.path("data");
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)

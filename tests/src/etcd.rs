@@ -67,7 +67,9 @@ impl Etcd {
     }
 
     fn start_as(secured: Option<Secured>) -> io::Result<Self> {
-        let (directory, client, peer) = (TempDir::new()?, ports::unused_address(), ports::unused_address());
+        let directory = TempDir::new()?;
+        let client = ports::unused_address();
+        let peer = ports::unused_address();
         Ok(Self {
             child: start(&directory, client, peer, secured.as_ref())?,
             directory,

@@ -48,7 +48,8 @@ impl Run {
         } else {
             Protocol::Text
         };
-        let (mut client, mut connection) = (Client::connect(addr), self.workload().connect(protocol));
+        let mut client = Client::connect(addr);
+        let mut connection = self.workload().connect(protocol);
         let mut random = SmallRng::seed_from_u64(number as u64);
         let dice = &mut |limit| random.random_range(0..limit);
         for round in (0..).take_while(|round| *round < ROUNDS_MIN || !self.is_over.load(Ordering::Relaxed)) {

@@ -165,7 +165,8 @@ impl FaultProxy {
     /// Applies a fault to all connections.
     pub fn set(&self, fault: Fault) {
         let mut faults = self.shared.faults.lock().expect("no holder panics");
-        (faults.of_all, faults.of_process) = (fault, BTreeMap::new());
+        faults.of_all = fault;
+        faults.of_process = BTreeMap::new();
         faults.open.iter().for_each(|link| link.suffer(fault));
     }
 

@@ -172,7 +172,8 @@ impl Fleet {
             (None, _) => "own".to_owned(),
         };
         let [port, admin] = this.ports.map(|port| port.to_string());
-        let (admin, state) = (format!("127.0.0.1:{admin}"), this.state.display().to_string());
+        let admin = format!("127.0.0.1:{admin}");
+        let state = this.state.display().to_string();
         let layout = self.plan.layout.flag();
         let mut args = vec![
             "-l",

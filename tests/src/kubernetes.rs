@@ -174,7 +174,8 @@ fn send_events(
         let Some((version, event)) = next(&waited.expect("no holder panics").0) else {
             return;
         };
-        (since, text) = (version, format!("{event}\n"));
+        since = version;
+        text = format!("{event}\n");
     }
 }
 

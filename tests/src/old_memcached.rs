@@ -152,7 +152,8 @@ fn requests(release: Release, client: TcpStream, mut server: TcpStream) {
 /// contains such a line.
 fn replies(release: Release, server: TcpStream, mut client: TcpStream) {
     let mut server = BufReader::new(server);
-    let (mut line, mut lists) = (Vec::new(), false);
+    let mut line = Vec::new();
+    let mut lists = false;
     while matches!(server.read_until(b'\n', &mut line), Ok(1..)) {
         lists |= line.starts_with(b"key=");
         let is_end_of_list = lists && line == b"END\r\n";

@@ -202,7 +202,7 @@ impl Process {
         Self::spawn_exactly(Program::Router, &args, &[]).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
-    /// Writes `config` to `router.json` in `folder` and starts a router with it.
+    /// Writes `config` to `router.json` in `directory` and starts a router with it.
     #[track_caller]
     pub fn start_router(directory: &Path, config: &str, args: &[&str]) -> Self {
         let path = directory.join("router.json");

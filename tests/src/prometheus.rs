@@ -48,7 +48,9 @@ impl Prometheus {
         fs::write(rules.join("others.yml"), other_rules).map_err(|error| error.to_string())?;
         for entry in fs::read_dir(from.join("rules")).map_err(|error| error.to_string())? {
             let path = entry.map_err(|error| error.to_string())?.path();
-            if let Some(name) = path.file_name().filter(|_| path.is_file()) {
+            if let Some(name) = path.file_name()
+                && path.is_file()
+            {
                 fs::copy(&path, rules.join(name)).map_err(|error| error.to_string())?;
             }
         }

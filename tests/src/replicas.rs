@@ -84,7 +84,8 @@ impl Replicas {
             .enumerate()
             .map(|(replica, link)| format!("n{replica}={}", link.addr()))
             .collect();
-        let (list, spool) = (list.join(","), self.spools[router].display().to_string());
+        let list = list.join(",");
+        let spool = self.spools[router].display().to_string();
         let mut args = vec!["--replicated", &list, "--spool", &spool, "-t", "2"];
         args.extend(process::SHORT_TIMEOUTS);
         args.extend(self.more.iter().map(String::as_str));

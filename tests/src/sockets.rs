@@ -61,7 +61,10 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
         SocketAddr::V4(end) => [end.ip().octets(), [0; 4], [0; 4], [0; 4]].concat(),
         SocketAddr::V6(_) => panic!("{end} is not an IPv4 address"),
     };
-    let (sequence_and_sender, any_state, any_interface, any_cookie) = ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+    let sequence_and_sender = [0; 8];
+    let any_state = [0xff; 4];
+    let any_interface = [0; 4];
+    let any_cookie = [0xff; 8];
     let parts: [&[u8]; 12] = [
         &REQUEST_BYTES.to_ne_bytes(),
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),

@@ -325,7 +325,7 @@ fn hear(
                     token.extend(client.try_read_exact(1).map_err(text)?);
                 }
                 seen.extend(&token);
-                let before = heard.get(name).filter(|_| name != "_");
+                let before = if name != "_" { heard.get(name) } else { None };
                 if token.is_empty() || before.is_some_and(|before| *before != token) {
                     return Err(format!("where ${{{name}}} was {before:?}"));
                 }

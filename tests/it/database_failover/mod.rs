@@ -99,7 +99,8 @@ impl Single {
     fn start(url: &str) -> Self {
         let node = Process::start(Program::CacheNode, &["-t", "1"]);
         let directory = TempDir::new().expect("a scratch folder");
-        let (router, url) = (Self::router(&directory, &node, url), url.to_owned());
+        let router = Self::router(&directory, &node, url);
+        let url = url.to_owned();
         Self {
             router,
             node,

@@ -15,7 +15,8 @@ use crate::database_log::TIMEOUT;
 
 /// Inserts a row, waits until the router has read that, and caches the row.
 fn insert(database: &Database, single: &Single, id: u32) {
-    let (key, mut server) = (format!("user:{id}"), Client::connect(single.node.addr()));
+    let key = format!("user:{id}");
+    let mut server = Client::connect(single.node.addr());
     server.set(&key, "not found");
     session(database).query(&format!("INSERT INTO users VALUES ({id}, 0)"));
     expect_left(&single.node, &[&key], &[]);

@@ -44,7 +44,8 @@ pub(super) fn create(database: &Database) {
 
 /// Waits until the replica has all that the primary has committed.
 pub(super) fn catch_up(primary: &Database, replica: &Database) {
-    let (mut sql, id) = (session(primary), rand::random_range(0..i32::MAX));
+    let mut sql = session(primary);
+    let id = rand::random_range(0..i32::MAX);
     sql.query(&format!("INSERT INTO marks VALUES ({id})"));
     let schema = if primary.kind() == Kind::MariaDb {
         "test"
@@ -85,7 +86,8 @@ impl Drop for Stop<'_> {
 }
 
 pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
-    let (kind, directory) = (old.kind(), TempDir::new().expect("a scratch folder"));
+    let kind = old.kind();
+    let directory = TempDir::new().expect("a scratch folder");
     let name = directory.path().join("primary");
     lead_to(&name, old);
     let url = match kind {
@@ -100,7 +102,9 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
         .for_each(|router| expect_log(router, "the log is read", is_current));
 
     // The place of the application's server in its list. The switchover holds the lock, as a pooler pauses clients.
-    let (primary, is_over, rounds) = (&RwLock::new(0), &AtomicBool::new(false), &AtomicUsize::new(0));
+    let primary = &RwLock::new(0);
+    let is_over = &AtomicBool::new(false);
+    let rounds = &AtomicUsize::new(0);
     let let_traffic_pass = || {
         let wanted = rounds.load(Ordering::Relaxed) + 200;
         eventually(TIMEOUT, "traffic passes", || {
@@ -118,7 +122,8 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
                 let mut random = SmallRng::seed_from_u64(number);
                 while !is_over.load(Ordering::Relaxed) {
                     let primary = primary.read().expect("no panic");
-                    let (sql, id) = (&mut sessions[*primary], random.random_range(0..BUSY_ROWS));
+                    let sql = &mut sessions[*primary];
+                    let id = random.random_range(0..BUSY_ROWS);
                     sql.query(&format!("UPDATE users SET version = version + 1 WHERE id = {id}"));
                     for id in [(); 3].map(|()| random.random_range(0..ROWS)) {
                         if let Ok(None) = cache.get(&format!("user:{id}")) {
@@ -170,7 +175,8 @@ pub(super) fn no_old_value_stays(old: &Database, new: &Database) {
     for router in &routers {
         eventually(TIMEOUT, "all is well", || status(router));
     }
-    let (mut sql, mut server) = (session(new), Client::connect(node.addr()));
+    let mut sql = session(new);
+    let mut server = Client::connect(node.addr());
     let mut expect_no_old_value = |sql: &mut Sql| {
         eventually(TIMEOUT, "no old value is left", || {
             for (id, version) in sql

@@ -48,10 +48,8 @@ fn session(database: &Database) -> Sql {
 }
 
 fn start_router(database: &Database, rules: &str, server: &Process, directory: &TempDir) -> Process {
-    let (more, url) = (
-        ["--sharded", &server.addr().to_string()],
-        database.url().replace("root@", "cache@"),
-    );
+    let more = ["--sharded", &server.addr().to_string()];
+    let url = database.url().replace("root@", "cache@");
     let router = router(directory.path(), 0, rules, &more, &url);
     wait_for_a_reader(std::slice::from_ref(&router));
     router
@@ -63,7 +61,8 @@ impl<'d> Reader<'d> {
         let server = Process::start(Program::CacheNode, &["-t", "1"]);
         let directory = TempDir::new().expect("a scratch folder");
         let router = start_router(database, &rules, &server, &directory);
-        let (sql, client) = (session(database), Client::connect(router.addr()));
+        let sql = session(database);
+        let client = Client::connect(router.addr());
         Self {
             database,
             rules,

@@ -81,7 +81,9 @@ fn text(random: &mut StdRng) -> String {
 }
 
 fn json(random: &mut StdRng) -> String {
-    let (number, float, text) = (integer(random), float(random), text(random));
+    let number = integer(random);
+    let float = float(random);
+    let text = text(random);
     match random.random_range(0..3) {
         0 => format!("'{number}'"),
         1 => format!("json_quote({text})"),
@@ -162,7 +164,8 @@ fn unescaped(field: &[u8]) -> Vec<u8> {
 
 pub(super) fn key_text_equals_what_select_prints(database: &Database, flavor: Flavor) {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let (mut random, mut sql) = (StdRng::seed_from_u64(seed), session(database));
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut sql = session(database);
     sql.query("SET sql_mode = '', GLOBAL time_zone = '+05:30', SESSION time_zone = '+05:30'");
     let types = TYPES.iter().chain(if flavor == Flavor::MySql {
         MYSQL_TYPES
@@ -176,7 +179,8 @@ pub(super) fn key_text_equals_what_select_prints(database: &Database, flavor: Fl
     });
     let types: Vec<(String, Make)> = types.chain(texts).collect();
 
-    let (mut rules, mut keys) = (String::new(), Vec::new());
+    let mut rules = String::new();
+    let mut keys = Vec::new();
     for (number, columns) in types.chunks(COLUMNS_PER_TABLE).enumerate() {
         let table = format!("v{number}");
         let each =

@@ -135,7 +135,8 @@ pub(super) fn keys_are_deleted_when_a_commit_stops_waiting(database: &Database, 
     };
     for (id, setting) in settings.iter().enumerate() {
         sql.query(setting);
-        let (mut reader, key) = (Reader::start(database, &rule("waits")), format!("waits:{id}"));
+        let mut reader = Reader::start(database, &rule("waits"));
+        let key = format!("waits:{id}");
         reader.client.set(&key, "old");
         let semi_sync = format!("rpl_semi_sync_{role}");
         sql.query(&format!(

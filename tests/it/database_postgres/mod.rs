@@ -136,7 +136,8 @@ fn statements_delete_the_keys_of_the_tables_whose_rows_they_change() {
     }
     shop.sql.query("UPDATE loaded SET id = 8");
     let tables = [&plain[..], &parted].concat();
-    let (rules, url) = (rules("max_rows = 100", &tables), shop.database.url());
+    let rules = rules("max_rows = 100", &tables);
+    let url = shop.database.url();
     let mut router = shop.router(&rules, &url);
     shop.store(
         &tables
@@ -279,7 +280,8 @@ fn the_time_in_which_the_router_was_stopped_counts_as_delay() {
     let Some(shop) = Shop::open(&["users"]) else {
         return;
     };
-    let (rules, url) = (rules("max_delay = '10m'", &["users"]), shop.database.url());
+    let rules = rules("max_delay = '10m'", &["users"]);
+    let url = shop.database.url();
     let mut first = shop.router(&rules, &url);
     shop.store(&["users:7"]);
     let saved = shop.directory.path().join("state0/database-read.json");
@@ -313,10 +315,8 @@ fn a_slot_of_test_decoding_moves_to_pgoutput_without_a_gap() {
         return;
     };
     shop.sql.query("CREATE ROLE cache LOGIN REPLICATION");
-    let (rules, url) = (
-        rules("", &["users"]),
-        shop.database.url().replace("postgres@", "cache@"),
-    );
+    let rules = rules("", &["users"]);
+    let url = shop.database.url().replace("postgres@", "cache@");
     let mut router = shop.router(&rules, &url);
     assert_eq!(
         shop.sql.query("SELECT plugin FROM pg_replication_slots"),
@@ -353,7 +353,8 @@ fn a_get_after_a_position_skips_the_values_that_another_router_keeps() {
     let Some(mut shop) = Shop::open(&["users"]) else {
         return;
     };
-    let (rules, url) = (rules("", &["users"]), shop.database.url());
+    let rules = rules("", &["users"]);
+    let url = shop.database.url();
     let _reader = shop.router(&rules, &url);
     let config = shop.directory.path().join("near.json");
     let route = r#"{"type": "NearCacheRoute", "admit": "all", "ttl_ms": 60000, "target": "PoolRoute|A"}"#;
@@ -451,7 +452,8 @@ fn a_key_contains_what_select_prints_for_every_type_and_encoding() {
             let text: String = (0..6)
                 .map(|_| letters[random.random_range(0..letters.len())])
                 .collect();
-            let (values, number) = (values.join(", "), random.random::<i32>());
+            let values = values.join(", ");
+            let number = random.random::<i32>();
             shop.sql.query(&format!(
                 "INSERT INTO typed SELECT {values} FROM (SELECT ({number})::int8 AS n, $${text}$$::text AS s) AS random"
             ));

@@ -58,7 +58,8 @@ impl Drop for Daemon {
 fn collectd_records_items_and_hits() {
     const COLLECTD: &str = "/usr/sbin/collectd";
     reads_both(COLLECTD, |address, directory| {
-        let (port, dir) = (address.port(), directory.display());
+        let port = address.port();
+        let dir = directory.display();
         let config = format!(
             "Hostname test\nFQDNLookup false\nInterval 1\nBaseDir \"{dir}\"\nLoadPlugin memcached\nLoadPlugin csv\n\
              <Plugin memcached>\n<Instance cache>\nAddress \"127.0.0.1\"\nPort \"{port}\"\n</Instance>\n</Plugin>\n\

@@ -134,7 +134,8 @@ fn a_router_says_what_to_do_with_the_volume_of_another_user() {
         return crate::skipped("a volume of another user", "not root");
     }
     let directory = image();
-    let (router, volume) = (named(&directory, "router"), directory.path().join("volume"));
+    let router = named(&directory, "router");
+    let volume = directory.path().join("volume");
     fs::create_dir(&volume).expect("a folder");
     std::os::unix::fs::chown(&volume, Some(999), Some(999)).expect("root may");
     let args = [
@@ -205,7 +206,8 @@ fn a_release_refuses_a_busybox_that_would_not_start_in_the_image() {
 #[test]
 #[ignore = "needs a shell"]
 fn the_build_of_an_image_finds_its_commit_without_git() {
-    let (commit, branch) = ("1a2b3c4d".repeat(5), "ref: refs/heads/main\n");
+    let commit = "1a2b3c4d".repeat(5);
+    let branch = "ref: refs/heads/main\n";
     let packed = format!("{} refs/heads/other\n{commit} refs/heads/main\n", "f".repeat(40));
     for (files, expected) in [
         (&[("HEAD", commit.as_str())][..], "1a2b3c4d"),

@@ -124,7 +124,8 @@ fn two_releases_share_no_series_and_no_dashboard() {
             let expression = lines.collect::<Vec<_>>().join(" ");
             let is_name = |c: char| c.is_ascii_alphanumeric() || "_:".contains(c);
             // The name of a series is followed by its labels. Functions and label lists have other brackets.
-            let (mut depth, own) = (0, format!("{{cluster=\"shop-{release}\""));
+            let mut depth = 0;
+            let own = format!("{{cluster=\"shop-{release}\"");
             for (start, word) in expression.split_inclusive(|c| !is_name(c)).scan(0, |at, word| {
                 *at += word.len();
                 Some((*at - word.len(), word))
@@ -285,7 +286,8 @@ fn copy_without_links(from: &Path, to: &Path) {
         .expect("a folder")
         .map(|entry| entry.expect("an entry"))
     {
-        let (kind, to) = (entry.file_type().expect("a type"), to.join(entry.file_name()));
+        let kind = entry.file_type().expect("a type");
+        let to = to.join(entry.file_name());
         if kind.is_dir() {
             copy_without_links(&entry.path(), &to);
         } else if kind.is_file() {

@@ -56,11 +56,9 @@ fn groups_of(
     cluster: &Cluster,
     ask: Ask,
 ) -> (BTreeSet<&'static str>, BTreeMap<String, BTreeSet<&'static str>>) {
-    let (mut client, mut answered, mut places) = (
-        cluster.client(),
-        BTreeSet::new(),
-        BTreeMap::<_, BTreeSet<_>>::new(),
-    );
+    let mut client = cluster.client();
+    let mut answered = BTreeSet::new();
+    let mut places = BTreeMap::<_, BTreeSet<_>>::new();
     for group in GROUPS {
         let Some(names) = ask(&mut client, group) else {
             continue;
@@ -75,10 +73,8 @@ fn groups_of(
 
 fn node_with_all_parts(directory: &TempDir) -> Cluster {
     let (flash, persist) = (directory.path().join("flash"), directory.path().join("persist"));
-    let (flash, persist) = (
-        format!("ext_path={}:64m", flash.display()),
-        persist.display().to_string(),
-    );
+    let flash = format!("ext_path={}:64m", flash.display());
+    let persist = persist.display().to_string();
     Cluster::single(
         Program::CacheNode,
         &["-t", "1", "-o", &flash, "--persist", &persist],

@@ -37,15 +37,18 @@ fn a_copy_that_a_limit_ends_is_a_failure_that_counts_the_items() {
 #[test]
 #[ignore = "slow"]
 fn a_set_that_was_answered_stored_is_kept_through_changes() {
-    let (servers, spare) = ([node(), node()], node());
+    let servers = [node(), node()];
+    let spare = node();
     let router = Router::start(&["--sharded", &server_list(&servers)]);
     let is_over = AtomicBool::new(false);
     let codes = thread::scope(|scope| {
         for user in 0..4 {
-            let (mut client, is_over) = (router.client(), &is_over);
+            let mut client = router.client();
+            let is_over = &is_over;
             scope.spawn(move || {
                 for page in (0_u32..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-                    let (key, value) = (format!("session:{user}:{}", page % 10), page.to_string());
+                    let key = format!("session:{user}:{}", page % 10);
+                    let value = page.to_string();
                     if client.try_set(&key, 0, value.as_bytes()).expect("a reply") == "STORED" {
                         assert_eq!(client.get(&key), Some(value.into_bytes()), "{key}");
                     }

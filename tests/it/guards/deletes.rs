@@ -23,11 +23,9 @@ fn with_own_keys_a_server_without_key_lists_is_never_emptied() {
     }
     let server = Process::start(Program::Memcached, &["-X", "-t", "1"]);
     let router = Router::before(server.addr(), &["--own-keys", "shop:"]);
-    let (mut direct, others, own) = (
-        Client::connect(server.addr()),
-        keys("billing:", 50),
-        keys("shop:", 50),
-    );
+    let mut direct = Client::connect(server.addr());
+    let others = keys("billing:", 50);
+    let own = keys("shop:", 50);
     store(&mut direct, &others);
     store(&mut router.client(), &own);
     let (code, said) = router.hearth("delete --prefix shop: --yes");
@@ -49,11 +47,10 @@ fn with_own_keys_a_server_without_key_lists_is_never_emptied() {
 fn with_own_keys_flush_all_deletes_only_those_keys() {
     let server = node();
     let router = Router::before(server.addr(), &["--own-keys", "shop:,cart:"]);
-    let (mut direct, mut client) = (Client::connect(server.addr()), router.client());
-    let (others, own) = (
-        keys("billing:", 50),
-        [keys("shop:", 50), keys("cart:", 50)].concat(),
-    );
+    let mut direct = Client::connect(server.addr());
+    let mut client = router.client();
+    let others = keys("billing:", 50);
+    let own = [keys("shop:", 50), keys("cart:", 50)].concat();
     store(&mut direct, &others);
     store(&mut client, &own);
     assert!(client.ask("flush_all 5").starts_with("SERVER_ERROR"));
@@ -164,7 +161,8 @@ fn a_prefix_delete_waits_for_the_items_that_memcached_is_sending() {
     }
     let server = Process::start(Program::Memcached, &["-m", "256", "-t", "1"]);
     let router = Router::before(server.addr(), &[]);
-    let (mut direct, pages) = (Client::connect(server.addr()), keys("shop:", 4));
+    let mut direct = Client::connect(server.addr());
+    let pages = keys("shop:", 4);
     for key in &pages {
         router.client().set(key, vec![b'x'; 500_000]);
     }
@@ -200,7 +198,8 @@ fn items_that_memcached_has_just_served_are_deleted_and_copied_too() {
     }
     let servers = [(); 2].map(|()| Process::start(Program::Memcached, &["-t", "1"]));
     let [deleting, copying] = [0, 1].map(|index: usize| Router::before(servers[index].addr(), &[]));
-    let (successor, pages) = (node(), keys("shop:", 200));
+    let successor = node();
+    let pages = keys("shop:", 200);
     for router in [&deleting, &copying] {
         store(&mut router.client(), &pages);
         assert_eq!(hits(&mut router.client(), &pages), 200);

@@ -110,7 +110,8 @@ fn request(random: &mut StdRng) -> Vec<u8> {
 fn no_request_runs_a_command(program: Program) {
     let server = Process::start(program, &["-t", "1"]);
     let router = Router::before(server.addr(), &["--flush-all-policy", "deny"]);
-    let (mut random, mut direct) = (StdRng::seed_from_u64(SEED), Client::connect(server.addr()));
+    let mut random = StdRng::seed_from_u64(SEED);
+    let mut direct = Client::connect(server.addr());
     for _ in 0..REQUESTS {
         let request = request(&mut random);
         let mut client =

@@ -29,7 +29,8 @@ fn a_delete_by_prefix_and_a_flush_of_own_keys_end() {
     each_release(|release| {
         let server = OldMemcached::start(release);
         let router = Router::before(server.addr(), &["--own-keys", "shop:"]);
-        let (mut client, old) = (router.client(), keys("shop:", 40));
+        let mut client = router.client();
+        let old = keys("shop:", 40);
         for is_flush in [false, true] {
             store(&mut client, &old);
             assert_eq!(hits(&mut client, &old), old.len(), "{release:?}");
@@ -58,7 +59,8 @@ fn a_delete_by_prefix_and_a_flush_of_own_keys_end() {
 #[ignore = "needs memcached"]
 fn an_empty_server_without_key_lists_is_replaced_without_a_wait() {
     each_release(|release| {
-        let (old, new) = (OldMemcached::start_with(release, &["-X"]), node());
+        let old = OldMemcached::start_with(release, &["-X"]);
+        let new = node();
         let router = Router::before(old.addr(), &["--coordinator", "own"]);
         eventually(TIMEOUT, "the router is well", || match router.hearth("status") {
             (0, _) => Ok(()),
@@ -78,7 +80,8 @@ fn a_gat_of_many_keys_is_answered() {
     each_release(|release| {
         let server = OldMemcached::start(release);
         let router = Router::before(server.addr(), &[]);
-        let (mut client, all) = (router.client(), keys(&"k".repeat(100), 15));
+        let mut client = router.client();
+        let all = keys(&"k".repeat(100), 15);
         store(&mut client, &all);
         let values = String::from_iter(all.iter().map(|key| format!("VALUE {key} 0 1\r\nv\r\n")));
         client.exchange(format!("gat 100 {}\r\n", all.join(" ")), values + "END\r\n");
@@ -89,9 +92,11 @@ fn a_gat_of_many_keys_is_answered() {
 #[ignore = "needs memcached"]
 fn a_stale_item_keeps_its_right_to_a_refill() {
     each_release(|release| {
-        let (old, new) = (OldMemcached::start(release), node());
+        let old = OldMemcached::start(release);
+        let new = node();
         let router = Router::before(old.addr(), &[]);
-        let (mut client, all) = (router.client(), keys("page:", 30));
+        let mut client = router.client();
+        let all = keys("page:", 30);
         store(&mut client, &all);
         for key in &all {
             let unique = client.ask(&format!("mg {key} c")).replace("HD c", "C");

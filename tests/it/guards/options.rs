@@ -15,8 +15,9 @@ use crate::router_tls::cert;
 fn a_router_that_allows_only_gets_changes_no_server() {
     let (server, spare) = (node(), node());
     let router = Router::before(server.addr(), &["--allow-only-gets", "--enable-flush-cmd"]);
-    let (mut direct, mut client, mut binary) =
-        (Client::connect(server.addr()), router.client(), router.client());
+    let mut direct = Client::connect(server.addr());
+    let mut client = router.client();
+    let mut binary = router.client();
     direct.set("k", "v");
     let limit = direct.stat("limit_maxbytes");
     for command in ["flush_all", "cache_memlimit 32", "stats detail on"] {
@@ -95,7 +96,8 @@ fn a_router_serves_tls_alone_with_files_as_windows_saves_them() {
 
 #[test]
 fn a_secret_in_place_of_its_file_is_not_printed_and_a_file_has_a_limit() {
-    let (chain, secret) = (cert("first.pem"), "app:3f9a1c0e5b7d42869e01");
+    let chain = cert("first.pem");
+    let secret = "app:3f9a1c0e5b7d42869e01";
     let router = ["-p", "0", "--sharded", "127.0.0.1:1"];
     let options: [(Program, &[&str]); 7] = [
         (Program::Router, &["--admin", "127.0.0.1:0", "--admin-token"]),

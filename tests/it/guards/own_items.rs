@@ -33,10 +33,8 @@ fn no_command_of_a_client_reaches_them_in_any_kind_of_pool() {
     let pools = format!(r#""pools": {{"A": {{"servers": ["{}"]}}}}"#, server.addr());
     let prefixed = format!(r#"{{{pools}, "routes": {{"/a/b/": "PoolRoute|A"}}}}"#);
     let renaming = r#"{"type": "ModifyKeyRoute", "target": "PoolRoute|A", "replace_key_prefix": "app:"}"#;
-    let (address, renaming) = (
-        server.addr().to_string(),
-        format!(r#"{{{pools}, "route": {renaming}}}"#),
-    );
+    let address = server.addr().to_string();
+    let renaming = format!(r#"{{{pools}, "route": {renaming}}}"#);
     let mut direct = Client::connect(server.addr());
     for (args, prefix) in [
         (["--sharded", &address], ""),
@@ -108,7 +106,8 @@ fn no_command_of_a_client_reaches_them_in_any_kind_of_pool() {
 
 #[test]
 fn a_router_in_front_of_routers_keeps_its_markers_and_its_flags() {
-    let (servers, directory) = ([node(), node()], TempDir::new().expect("a scratch folder"));
+    let servers = [node(), node()];
+    let directory = TempDir::new().expect("a scratch folder");
     let inner = servers
         .each_ref()
         .map(|server| Router::before(server.addr(), &[]));

@@ -24,10 +24,12 @@ fn relay(server: SocketAddr, start: &'static str, refuses: Arc<AtomicBool>) -> S
     let addr = listener.local_addr().expect("a bound address");
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (mut client, mut server) = (listener.accept()?.0, TcpStream::connect(server)?);
+            let mut client = listener.accept()?.0;
+            let mut server = TcpStream::connect(server)?;
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
-            let (requests, mut replies, refuses) =
-                (client.try_clone()?, server.try_clone()?, Arc::clone(&refuses));
+            let requests = client.try_clone()?;
+            let mut replies = server.try_clone()?;
+            let refuses = Arc::clone(&refuses);
             thread::spawn(move || {
                 (
                     io::copy(&mut replies, &mut client),
@@ -55,10 +57,8 @@ fn check(refused: &'static str, leave_pending_delete: impl Fn(&Router)) {
     if !available(Program::Memcached) {
         return;
     }
-    let (server, refuses) = (
-        Process::start(Program::Memcached, &["-t", "1"]),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let server = Process::start(Program::Memcached, &["-t", "1"]);
+    let refuses = Arc::new(AtomicBool::new(false));
     let router = Router::before(relay(server.addr(), refused, Arc::clone(&refuses)), &[]);
     let old = keys("shop:", 1);
     store(&mut router.client(), &old);
@@ -66,7 +66,8 @@ fn check(refused: &'static str, leave_pending_delete: impl Fn(&Router)) {
     leave_pending_delete(&router);
     let on_page = || scrape::get(router.process.admin(), "/status").1.contains("ERROR");
     eventually(TIMEOUT, "status, the page and the log have the answer", || {
-        let ((code, said), log) = (router.hearth("status"), router.process.stderr());
+        let (code, said) = router.hearth("status");
+        let log = router.process.stderr();
         let is_named = |text: &str| {
             text.split("keeps refusing")
                 .nth(1)

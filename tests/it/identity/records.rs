@@ -58,11 +58,10 @@ fn servers_keep_their_tls_when_the_list_changes() {
 
 #[test]
 fn a_server_that_no_file_lists_keeps_its_tls_over_a_restart() {
-    let (plain, secured) = (
-        Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]),
-        router_tls::node(""),
-    );
-    let (list, state) = (format!("a={}", plain.addr()), TempDir::new().unwrap());
+    let plain = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);
+    let secured = router_tls::node("");
+    let list = format!("a={}", plain.addr());
+    let state = TempDir::new().unwrap();
     let router = |more: &[&str]| {
         let args = ["--sharded", &list, "--tls-insecure-skip-verify", "--coordinator"];
         Process::start(Program::Router, &[&args[..], more].concat())

@@ -59,7 +59,9 @@ fn a_router_starts_on_a_disk_that_takes_no_writes_and_says_so() {
         r#"cat /dev/zero > "$1/log" || true"#,
         r#"mount -o remount,ro,bind "$1""#,
     ] {
-        let (directory, port, admin) = (TempDir::new().unwrap(), ports::unused(), ports::unused());
+        let directory = TempDir::new().unwrap();
+        let port = ports::unused();
+        let admin = ports::unused();
         let mut router = Command::new("unshare")
             .args(["-rm", "sh", "-euc", SCRIPT, "sh"])
             .args([directory.path(), &Program::Router.locate().unwrap()])

@@ -42,7 +42,8 @@ fn a_server_stays_down_until_its_first_probe() {
     let mut site = site(&["--probe-timeout-initial", "4000"]);
     let is_up = |site: &Site| json_of(&site.routers[0], "/servers")["servers"][1]["state"] == "up";
     assert!(is_up(&site));
-    let (address, before) = (site.servers[1].addr(), clock::now());
+    let address = site.servers[1].addr();
+    let before = clock::now();
     site.servers[1].kill();
     eventually(TIMEOUT, "the server is marked down", || {
         read_all(&mut site.client(0));

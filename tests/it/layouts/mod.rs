@@ -42,12 +42,13 @@ fn reasons(router: &Process) -> Vec<(String, String)> {
     let checks = json_of(router, "/checks");
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
     let unkept = checks["unkept_promises"].as_array().expect("a list").iter();
-    Vec::from_iter(unkept.map(|it| (text(&it["promise"]), text(&it["why"]))))
+    Vec::from_iter(unkept.map(|entry| (text(&entry["promise"]), text(&entry["why"]))))
 }
 
 impl Site {
     fn start(route: &Value, more: &[&str]) -> Self {
-        let (servers, states) = (vec![node(), node(), node()], TempDir::new().expect("a folder"));
+        let servers = vec![node(), node(), node()];
+        let states = TempDir::new().expect("a folder");
         let [a0, a1, b0] = [0, 1, 2].map(|index: usize| servers[index].addr());
         let pools = json!({"A": {"servers": [format!("a0={a0}"), format!("a1={a1}")]},
             "B": {"servers": [format!("b0={b0}")]}});

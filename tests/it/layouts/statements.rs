@@ -27,7 +27,8 @@ fn checked(route: &str, options: &str) -> (String, [String; 2]) {
 fn check_config_names_each_promise_with_the_place_and_the_remedy() {
     let directory = tempfile::tempdir().expect("a scratch folder");
     let state = format!("--state {}", directory.path().join("state").display());
-    let (plain, state) = (r#""PoolRoute|A""#, state.as_str());
+    let plain = r#""PoolRoute|A""#;
+    let state = state.as_str();
     let near = r#"{"type": "NearCacheRoute", "target": "PoolRoute|A", "ttl_ms": 1000}"#;
     let warm_up = r#"{"type": "LoggingRoute", "target": {"type": "WarmUpRoute", "cold": "PoolRoute|A", "warm": "PoolRoute|B"}}"#;
     let in_cluster = format!("{state} --coordinator own --admin 127.0.0.1:4");
@@ -78,7 +79,7 @@ fn check_config_names_each_promise_with_the_place_and_the_remedy() {
                 "yes" => line.ends_with(": yes"),
                 _ => [": no, because ", part, "Instead, "]
                     .iter()
-                    .all(|it| line.contains(it)),
+                    .all(|words| line.contains(words)),
             };
             assert!(is_right, "{route} {options}: {line}");
         }

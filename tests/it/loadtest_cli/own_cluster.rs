@@ -304,13 +304,12 @@ fn a_server_that_stalls_is_named_with_its_price() {
 #[test]
 #[ignore = "slow"]
 fn a_run_says_what_it_leaves_changed_and_is_refused_if_it_would_change_nothing() {
-    let (cluster, directory) = (Cluster::start("30s"), TempDir::new().expect("a scratch folder"));
+    let cluster = Cluster::start("30s");
+    let directory = TempDir::new().expect("a scratch folder");
     let [file, out] = ["mine.toml", "runs"].map(|name| directory.path().join(name).display().to_string());
-    let (router, admin, all) = (
-        cluster.router.addr(),
-        cluster.router.admin(),
-        server_list(&cluster.servers),
-    );
+    let router = cluster.router.addr();
+    let admin = cluster.router.admin();
+    let all = server_list(&cluster.servers);
     let servers: Vec<&str> = all.split(',').collect();
     for (event, changed, refusal) in [
         (

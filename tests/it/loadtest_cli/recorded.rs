@@ -168,7 +168,9 @@ impl<'a> Application<'a> {
         reason = "below `keys`"
     )]
     fn read(&mut self, gets: usize) -> [f64; 2] {
-        let (traffic, began, mut hits) = (self.traffic, now(), [0.0; 2]);
+        let traffic = self.traffic;
+        let began = now();
+        let mut hits = [0.0; 2];
         for sent in (0..gets).step_by(BATCH) {
             if traffic.ttl > 0 {
                 pause(Duration::from_millis(sent as u64).saturating_sub(began.elapsed()));
@@ -217,7 +219,8 @@ fn expect_answer(directory: &TempDir, file: &str, hit_rate: f64, lost: f64) -> V
 /// Records a cluster, and then removes one of its servers. Returns the file, and the answer for it.
 fn record_and_remove(directory: &TempDir, traffic: &Traffic) -> (String, Value) {
     let file = directory.path().join("mine.csv").display().to_string();
-    let ([before, recorded], mut application) = (traffic.gets, Application::start(traffic));
+    let [before, recorded] = traffic.gets;
+    let mut application = Application::start(traffic);
     application.read(before);
     let mut recorder = application.twins[0].record(&file);
     // `resize` takes the hit rate before the change from the ninth of twelve parts.

@@ -21,7 +21,8 @@ fn trace(directory: &TempDir) -> String {
 }
 
 fn resize(directory: &TempDir, flags: &[&str]) -> (Option<i32>, String, String) {
-    let (trace, out) = (trace(directory), directory.path().to_str().expect("a plain path"));
+    let trace = trace(directory);
+    let out = directory.path().to_str().expect("a plain path");
     run_to_end(
         Program::Loadtest,
         &[&["resize", "--trace", &trace, "--out", out], flags].concat(),

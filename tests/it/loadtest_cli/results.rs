@@ -45,18 +45,14 @@ fn results_of_earlier_builds_open_with_the_figures_of_their_own_summary() {
         Vec::from_iter(words.map(|word| word.trim_end_matches(['.', ',']).to_owned()))
     };
     for name in ["run-c6fb93d", "run-7a253d9", "run-7a253d9-sample", "run-7d4a15b"] {
-        let (stored, directory) = (
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("stored").join(name),
-            directory(),
-        );
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored").join(name);
+        let directory = directory();
         fs::copy(stored.join("run.json"), directory.path().join("run.json")).expect("copied");
         let summary = fs::read_to_string(stored.join("summary.txt")).expect("stored");
         let report = said(&directory, "report @");
         // The terminal's table has no row for the time within which most extra reads came.
-        let (summary, shown) = (
-            summary.replace("90 % of them came within ", "_"),
-            figures(&report),
-        );
+        let summary = summary.replace("90 % of them came within ", "_");
+        let shown = figures(&report);
         let lacking = Vec::from_iter(
             figures(&summary)
                 .into_iter()

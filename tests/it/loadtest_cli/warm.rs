@@ -107,7 +107,8 @@ struct ClosedForm {
 
 impl ClosedForm {
     fn new(keys: u32, rate: u32, ttl: u32) -> Self {
-        let (mut groups, mut first) = (Vec::new(), 1);
+        let mut groups = Vec::new();
+        let mut first = 1;
         while first <= keys {
             let count = (first / 200).clamp(1, keys - first + 1);
             let middle = f64::from(first) + f64::from(count - 1) / 2.0;

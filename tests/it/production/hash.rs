@@ -77,15 +77,14 @@ impl Drop for Stops<'_> {
 #[test]
 #[ignore = "slow"]
 fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value() {
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
     let addresses = Vec::from_iter(servers.iter().map(|server| server.addr().to_string()));
     let [clients, admins] = [(); 2].map(|()| [(); 2].map(|()| ports::unused_address()));
     let start = |router: usize, more: &str| {
-        let (port, admin, state) = (
-            clients[router].port(),
-            admins[router],
-            path(&directory, &router.to_string()),
-        );
+        let port = clients[router].port();
+        let admin = admins[router];
+        let state = path(&directory, &router.to_string());
         let list = addresses.join(",");
         let line =
             format!("-t 1 -l 127.0.0.1 -p {port} --admin {admin} --state {state} --sharded {list} {more}");
@@ -97,16 +96,15 @@ fn two_routers_go_to_another_hash_under_traffic_without_a_miss_or_an_old_value()
     let (_first, mut second) = (start(0, "--coordinator own"), start(1, &joins));
     status_says(&second, 0, "2 routers");
 
-    let (is_over, rounds) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_over = AtomicBool::new(false);
+    let rounds = AtomicUsize::new(0);
     thread::scope(|scope| {
         let traffic = scope.spawn(|| {
-            let (mut site, mut versions) = (
-                Site {
-                    routers: clients,
-                    connection: None,
-                },
-                [None; KEYS],
-            );
+            let mut site = Site {
+                routers: clients,
+                connection: None,
+            };
+            let mut versions = [None; KEYS];
             while !is_over.load(Relaxed) {
                 site.round(rounds.fetch_add(1, Relaxed), &mut versions);
             }

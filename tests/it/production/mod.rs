@@ -82,9 +82,11 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
 #[test]
 #[ignore = "slow"]
 fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
     let start = |name: &str, coordinator: &str| {
-        let (list, state) = (server_list(&servers[..2]), path(&directory, name));
+        let list = server_list(&servers[..2]);
+        let state = path(&directory, name);
         router(&[
             "--sharded",
             &list,
@@ -133,7 +135,8 @@ fn a_restart_with_own_takes_over_from_a_coordinating_router_that_is_gone() {
 #[test]
 #[ignore = "slow"]
 fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equal() {
-    let (servers, directory) = (nodes(5), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(5);
+    let directory = TempDir::new().expect("a scratch folder");
     let entry = |name: &str, server: usize| format!("{name}={}", servers[server].addr());
     let start = |list: [String; 3], state: &str, coordinator: &str| {
         router(&[
@@ -180,7 +183,8 @@ fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equa
 
 #[test]
 fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its_earlier_record() {
-    let (servers, directory) = (nodes(3), TempDir::new().expect("a scratch folder"));
+    let servers = nodes(3);
+    let directory = TempDir::new().expect("a scratch folder");
     let file = path(&directory, "router.json");
     let configure = |extra: Option<usize>| {
         let pool = |server: usize| json!({"servers": [format!("n{server}={}", servers[server].addr())]});
@@ -212,7 +216,8 @@ fn a_pool_that_returns_to_the_routes_gets_the_servers_of_the_file_and_not_of_its
 #[test]
 fn wait_covers_an_edit_that_the_router_has_not_noticed_yet() {
     for (option, is_loaded) in [("--config-poll=1000s", true), ("--disable-reload-configs", false)] {
-        let (servers, directory) = (nodes(2), TempDir::new().expect("a scratch folder"));
+        let servers = nodes(2);
+        let directory = TempDir::new().expect("a scratch folder");
         let file = path(&directory, "router.json");
         let save = |count: usize| {
             let addresses = Vec::from_iter(servers[..count].iter().map(|server| server.addr().to_string()));

@@ -17,7 +17,8 @@ fn await_refusal(through: &Process, key: &str, routers: &[&Process]) {
 
 #[test]
 fn requests_cross_once_between_routers_that_list_each_other() {
-    let (servers, addresses) = ([node(), node()], [unused_address(), unused_address()]);
+    let servers = [node(), node()];
+    let addresses = [unused_address(), unused_address()];
     let [east, west] = [0, 1].map(|own| {
         let file = json!({
             "pools": {"here": {"servers": [servers[own].addr()]}, "there": {"servers": [addresses[1 - own]]}},
@@ -55,7 +56,8 @@ fn requests_cross_once_between_routers_that_list_each_other() {
 #[test]
 #[ignore = "slow"]
 fn a_router_that_lists_itself_refuses_what_would_circle() {
-    let (server, address) = (node(), unused_address());
+    let server = node();
+    let address = unused_address();
     let file = json!({
         "pools": {"main": {"servers": [server.addr()]}, "itself": {"servers": [address], "get_errors": "error", "server_timeout": "1s"}},
         "route": {"type": "PrefixSelectorRoute", "policies": {"loop": "PoolRoute|itself"}, "wildcard": "PoolRoute|main"},

@@ -117,7 +117,8 @@ fn all_replicas_share_the_jitter_of_a_unix_time_also_after_a_repair() {
 fn a_hot_key_expires(program: Program) {
     let pool = Plan::new(program, Layout::Replicas(3), 3).start();
     let mut servers = Vec::from_iter(pool.servers.iter().map(|server| server.client()));
-    let (mut client, mut evictions) = (pool.client(0), 0);
+    let mut client = pool.client(0);
+    let mut evictions = 0;
     assert_eq!(client.ask("set hot 0 4 1\r\nx"), "STORED");
     eventually(TIMEOUT, "the key expires", || {
         if servers.iter_mut().all(|server| server.ask("mg hot s") == "HD s1") {

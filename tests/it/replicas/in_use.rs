@@ -57,7 +57,8 @@ fn await_read(server: &Server, keys: &[String]) {
 /// Stores groups of sessions and passes them to `visit`, until all replicas of one group have been read. The router needs a
 /// moment to see that the servers are full.
 fn protected_sessions(pool: &Pool, mut visit: impl FnMut(&mut Client, &str)) -> Vec<String> {
-    let (mut client, mut groups) = (pool.client(0), Vec::new());
+    let mut client = pool.client(0);
+    let mut groups = Vec::new();
     eventually(TIMEOUT, "all replicas of a group of sessions are read", || {
         let sessions = store_sessions(&mut client, groups.len());
         sessions.iter().for_each(|key| visit(&mut client, key));

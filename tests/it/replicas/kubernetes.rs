@@ -38,7 +38,8 @@ fn servers_and_router_take_their_zones_from_kubernetes() {
         ["-t", "1"],
     ];
     let router = Process::start(Program::Router, args.as_flattened());
-    let (keys, mut client) = (Keys::new("key", 50), Client::connect(router.addr()));
+    let keys = Keys::new("key", 50);
+    let mut client = Client::connect(router.addr());
     keys.store(&mut client);
     let mut direct = nodes.each_ref().map(|node| Client::connect(node.addr()));
     let held = direct.each_mut().map(|node| keys.count(node));

@@ -15,7 +15,8 @@ fn the_only_full_copy_leaves_after_a_server_that_has_just_restarted_is_filled() 
         router_args: &["--migration-rate", "300"],
         ..Plan::new(Program::CacheNode, Layout::Replicated, 2)
     };
-    let (mut pool, idle) = (plan.start(), Keys::new("idle", 600));
+    let mut pool = plan.start();
+    let idle = Keys::new("idle", 600);
     idle.store(&mut pool.client(0));
     pool.servers[1].restart();
     let _leaving = pool.servers.remove(0);
@@ -28,7 +29,8 @@ fn the_only_full_copy_leaves_after_a_server_that_has_just_restarted_is_filled() 
 #[ignore = "slow"]
 fn the_only_full_copy_stays_while_the_other_server_is_down() {
     let plan = Plan::new(Program::CacheNode, Layout::Replicated, 2);
-    let (mut pool, idle) = (plan.start(), Keys::new("idle", 300));
+    let mut pool = plan.start();
+    let idle = Keys::new("idle", 300);
     idle.store(&mut pool.client(0));
     pool.servers[1].process.kill();
     pool.await_loss();

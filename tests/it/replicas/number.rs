@@ -14,12 +14,14 @@ use super::{
 fn go_up_and_down(plan: Plan, order: impl Fn(&Pool, usize)) {
     let pool = plan.start();
     let (idle, read) = (Keys::new("idle", 500), Keys::new("read", 20));
-    let (mut client, mut changed) = (pool.client(0), Keys::new("changed", 100));
+    let mut client = pool.client(0);
+    let mut changed = Keys::new("changed", 100);
     for keys in [&idle, &read, &changed] {
         keys.store(&mut client);
     }
     let reader = |router| {
-        let (mut client, read) = (pool.client(router), &read);
+        let mut client = pool.client(router);
+        let read = &read;
         move || read.assert_hits(&mut client, "during a change")
     };
     repeat_during((0..plan.routers).map(reader).collect(), || {
@@ -64,7 +66,8 @@ fn a_cluster_changes_the_number_of_replicas_when_all_files_have_it() {
         routers: 2,
         ..Plan::new(Program::CacheNode, Layout::File(2), 3)
     };
-    let (pool, idle) = (plan.start(), Keys::new("idle", 200));
+    let pool = plan.start();
+    let idle = Keys::new("idle", 200);
     pool.write_file(1, 3);
     let (status, answer) = scrape::post(pool.routers[1].admin(), "/reload", "");
     assert!([200, 202].contains(&status), "{answer}");

@@ -138,7 +138,8 @@ impl Server {
     #[track_caller]
     pub(super) fn restart(&mut self) {
         self.process.kill();
-        let (program, port) = (self.process.program(), self.process.addr().port().to_string());
+        let program = self.process.program();
+        let port = self.process.addr().port().to_string();
         let mut args = [&["-l", "127.0.0.1", "-p", &port], &SERVER_ARGS[..]].concat();
         if program.is_stock() {
             args.extend(["-U", "0", "-u", "root"]);
@@ -173,7 +174,8 @@ impl Pool {
     /// Starts a router. It gets the state directory of any earlier router with this number.
     #[track_caller]
     pub(super) fn new_router(&self, router: usize) -> Process {
-        let (list, replicas) = (self.listed().join(","), self.replicas().to_string());
+        let list = self.listed().join(",");
+        let replicas = self.replicas().to_string();
         let file = self.file(router).display().to_string();
         let mut args = match self.plan.layout {
             Layout::Replicas(_) => vec!["--sharded", &list, "--copies", &replicas],
@@ -184,7 +186,8 @@ impl Pool {
             }
         };
         let state = self.directory.path().join(format!("state-{router}"));
-        let (state, timeout) = (state.display().to_string(), self.plan.server_timeout);
+        let state = state.display().to_string();
+        let timeout = self.plan.server_timeout;
         args.extend(["--state", &state, "-t", "2"]);
         args.extend(["--server-timeout", timeout, "--connect-timeout", "8s"]);
         args.extend(self.zone(router).into_iter().flat_map(|zone| ["--zone", zone]));

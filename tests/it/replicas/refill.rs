@@ -43,7 +43,8 @@ fn replace(pool: &mut Pool, place: usize) {
 }
 
 fn restart_and_replace_all(plan: Plan) {
-    let (mut pool, idle) = (plan.start(), Keys::new("idle", IDLE_KEYS));
+    let mut pool = plan.start();
+    let idle = Keys::new("idle", IDLE_KEYS);
     idle.store(&mut pool.client(0));
     assert_eq!(idle.have_replicas(&pool, 3), Ok(()));
     under_traffic(&mut pool, |pool| {
@@ -84,7 +85,8 @@ fn two_routers_keep_idle_keys_while_all_memcached_of_three_zones_restart_and_are
 #[ignore = "slow"]
 fn status_is_not_well_before_a_server_that_has_just_restarted_is_refilled() {
     let plan = Plan::new(Program::CacheNode, Layout::Replicas(2), 3);
-    let (mut pool, idle) = (plan.start(), Keys::new("idle", IDLE_KEYS));
+    let mut pool = plan.start();
+    let idle = Keys::new("idle", IDLE_KEYS);
     idle.store(&mut pool.client(0));
     for place in 0..plan.servers {
         let held = idle.count(&mut pool.servers[place].client());
@@ -106,7 +108,8 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
         router_args: &["--migration-rate", "1"],
         ..Plan::new(Program::CacheNode, Layout::Replicas(2), 3)
     };
-    let (mut pool, idle) = (plan.start(), Keys::new("idle", IDLE_KEYS));
+    let mut pool = plan.start();
+    let idle = Keys::new("idle", IDLE_KEYS);
     let gauges = |pool: &Pool| {
         ["copies", "full_copies", "servers_filling"]
             .map(|name| pool.metric(0, &format!("router_pool_{name}")))
@@ -134,13 +137,12 @@ fn a_refill_is_visible_and_goes_on_after_the_router_was_killed() {
 #[ignore = "needs memcached"]
 fn sets_that_are_under_way_when_a_server_dies_are_kept_by_the_other_copy() {
     let check = |program| {
-        let (mut pool, keys) = (
-            Plan::new(program, Layout::Replicas(2), 2).start(),
-            Keys::new("key", 40),
-        );
+        let mut pool = Plan::new(program, Layout::Replicas(2), 2).start();
+        let keys = Keys::new("key", 40);
         let mut client = pool.client(0);
         keys.store(&mut client);
-        let (newer, mut survivor) = (keys.with_suffix("-newer"), pool.servers[1].client());
+        let newer = keys.with_suffix("-newer");
+        let mut survivor = pool.servers[1].client();
         pool.servers[0].process.freeze();
         std::thread::scope(|scope| {
             scope.spawn(|| newer.store(&mut client));
@@ -166,7 +168,8 @@ fn flush_all_empties_all_replicas_and_a_refill_brings_nothing_back() {
             router_args: &["--migration-rate", "400"],
             ..Plan::new(program, Layout::Replicas(2), 3)
         };
-        let (mut pool, flushed) = (plan.start(), Keys::new("flushed", 1000));
+        let mut pool = plan.start();
+        let flushed = Keys::new("flushed", 1000);
         let mut client = pool.client(0);
         flushed.store(&mut client);
         pool.servers[0].restart();

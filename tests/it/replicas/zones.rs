@@ -95,7 +95,8 @@ fn reads_stay_in_the_zone(pool: &Pool) {
 
 fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
     for (router, read) in (0..pool.routers.len()).cycle().zip(Read::ALL) {
-        let (keys, mut client) = (large_keys(&format!("evicted{read:?}")), pool.client(router));
+        let keys = large_keys(&format!("evicted{read:?}"));
+        let mut client = pool.client(router);
         keys.store(&mut client);
         for place in pool.near(router) {
             let mut server = pool.servers[place].client();
@@ -115,7 +116,8 @@ fn a_local_miss_is_answered_and_repaired(pool: &Pool) {
 }
 
 fn popular_keys_return_to_zones_without_readers(pool: &Pool) {
-    let (keys, mut client) = (Keys::new("popular", 12), pool.client(0));
+    let keys = Keys::new("popular", 12);
+    let mut client = pool.client(0);
     keys.store(&mut client);
     for place in pool.near(1).into_iter().chain(pool.near(2)) {
         let mut server = pool.servers[place].client();
@@ -131,7 +133,8 @@ fn popular_keys_return_to_zones_without_readers(pool: &Pool) {
 
 /// The router would wait longer for the frozen servers than the test's client waits for a reply.
 fn a_frozen_zone_is_passed_over(pool: &Pool) {
-    let (keys, mut client) = (Keys::new("frozen", 12), pool.client(0));
+    let keys = Keys::new("frozen", 12);
+    let mut client = pool.client(0);
     keys.store(&mut client);
     // The first `mg` on a connection to a server waits for that server.
     Read::MetaGet.assert_hits(&mut client, &keys);

@@ -24,10 +24,8 @@ impl Drop for Router {
 
 #[test]
 fn after_a_long_wait_a_closed_connection_only_reads_and_deletes_and_an_open_one_is_served() {
-    let (node, directory) = (
-        Process::start(Program::CacheNode, &["-t", "1"]),
-        TempDir::new().expect("a directory"),
-    );
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let directory = TempDir::new().expect("a directory");
     let mut direct = Client::connect(node.addr());
     for key in ["kept", "doomed"] {
         direct.set(key, "1");

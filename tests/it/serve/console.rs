@@ -55,8 +55,8 @@ fn chart(site: &Site, at: u8) -> Vec<(u64, f64, bool)> {
     let view = json(site, at, "/cluster/history?range=hour");
     let mut all = view["series"].as_array().into_iter().flatten();
     let rates = all
-        .find(|it| it["kind"] == "all")
-        .and_then(|it| it["hit_rate"].as_array());
+        .find(|series| series["kind"] == "all")
+        .and_then(|series| series["hit_rate"].as_array());
     let times = (view["first_unix"].as_u64().expect("a time")..).step_by(10);
     let steps = times.zip(rates.into_iter().flatten()).enumerate();
     let is_incomplete = |step: usize| view["missing_routers"][step].as_f64() > Some(0.0);
@@ -97,7 +97,8 @@ fn the_past_outlasts_the_crash_of_the_coordinator_and_the_events_tell_what_clien
         };
         site.crash(2);
         eventually(TIMEOUT, "a step without web2 is marked", || {
-            let (chart, last) = (chart(&site, 3), past[past.len() - 1].0);
+            let chart = chart(&site, 3);
+            let last = past[past.len() - 1].0;
             let mut later = chart
                 .iter()
                 .filter(|(at, rate, _)| *at > last && *rate > 0.99)

@@ -59,12 +59,10 @@ fn clients_connect_on_both_loopback_addresses_and_on_each_of_a_list() {
     let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     let loopback = if has_ipv6 { "127.0.0.1 [::1]" } else { "127.0.0.1" };
     for (option, addresses) in [("", loopback), ("-l 127.0.0.8,127.0.0.9", "127.0.0.8 127.0.0.9")] {
-        let (admin, state, port, server) = (
-            site.admin(1),
-            site.path("state"),
-            ports::unused(),
-            site.server(1).port(),
-        );
+        let admin = site.admin(1);
+        let state = site.path("state");
+        let port = ports::unused();
+        let server = site.server(1).port();
         let member = start(&words(&format!(
             "serve --advertise {admin} --state {state} --persist off -p {port} --server-args=-p{server} {option}"
         )));

@@ -40,7 +40,8 @@ pub(super) fn words(line: &str) -> Vec<String> {
 pub(super) fn has_server_at(status: &str, name: &str, address: &str) -> bool {
     let status: Value = serde_json::from_str(status).unwrap_or_default();
     let mut machines = status["machines"].as_array().into_iter().flatten();
-    machines.any(|it| it["name"] == name && it["state"] == "up" && it["address"] == address)
+    machines
+        .any(|machine| machine["name"] == name && machine["state"] == "up" && machine["address"] == address)
 }
 
 pub(super) fn start(words: &[String]) -> Process {
@@ -129,7 +130,9 @@ impl Site {
     /// The command line of a machine. Later options override earlier ones. Long timeouts suit a busy machine.
     pub(super) fn line(&self, number: u8, options: &str) -> Vec<String> {
         let join = Vec::from_iter(self.join.iter().map(|number| self.admin(*number))).join(",");
-        let (admin, port, token) = (self.admin(number), self.client_port, self.path("token"));
+        let admin = self.admin(number);
+        let port = self.client_port;
+        let token = self.path("token");
         let (state, items) = (
             self.path(&format!("state{number}")),
             self.path(&format!("items{number}")),
@@ -225,7 +228,7 @@ impl Site {
     pub(super) fn status_says(&self, at: u8, code: i32, words: &[&str]) -> String {
         eventually(TIMEOUT, &words.join(", "), || {
             match run(&self.command(at, "status")) {
-                (found, said) if found == code && words.iter().all(|it| said.contains(it)) => Ok(said),
+                (found, said) if found == code && words.iter().all(|word| said.contains(word)) => Ok(said),
                 (found, said) => Err(format!("{found}: {said}")),
             }
         })

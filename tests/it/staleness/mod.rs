@@ -220,7 +220,8 @@ fn write(run: &Run, writer: usize, seed: u64) {
     while !run.ended.load(SeqCst) {
         let key = writer * KEYS_PER_WRITER + clients.rng.random_range(0..KEYS_PER_WRITER);
         let delete = clients.rng.random_bool(0.3);
-        let (mut version, sent) = (0, run.began.elapsed());
+        let mut version = 0;
+        let sent = run.began.elapsed();
         let answer = clients.ask(|client| {
             version = run.history.begin(key);
             if delete {
@@ -248,7 +249,8 @@ fn write(run: &Run, writer: usize, seed: u64) {
             Some(Err(_)) => (End::Unknown, &run.unknown),
         };
         counter.fetch_add(1, SeqCst);
-        let (router, ended) = (clients.last_router, run.began.elapsed());
+        let router = clients.last_router;
+        let ended = run.began.elapsed();
         let write = format!("{version} at router {router}, {sent:?} to {ended:?}, {answer:?}");
         run.writes.lock().expect("no holder panics").push((key, write));
         run.history.end(key, version, end);
@@ -304,7 +306,8 @@ impl Schedule<'_> {
 
     /// Posts a randomly changed server list to a random router, and sometimes aborts the change.
     fn change(&mut self, fleet: &Fleet) {
-        let (old, all) = (self.picked.clone(), 0..fleet.plan.servers);
+        let old = self.picked.clone();
+        let all = 0..fleet.plan.servers;
         while self.picked == old || self.picked.is_empty() {
             self.picked = all
                 .clone()

@@ -89,7 +89,8 @@ fn ask(ip: &str, name: &str, kind: u8, offered: Option<u16>, transport: Transpor
             socket.recv(&mut packet)?
         }
         Transport::Tcp => {
-            let (mut stream, mut length) = (TcpStream::connect((ip, 53))?, [0; 2]);
+            let mut stream = TcpStream::connect((ip, 53))?;
+            let mut length = [0; 2];
             stream.set_read_timeout(Some(TIMEOUT))?;
             stream.write_all(&with_length(&query))?;
             stream.read_exact(&mut length)?;
@@ -136,9 +137,8 @@ fn the_name_server_answers_as_consul_does_and_a_router_gets_whole_lists_from_con
                     let answers = Vec::from_iter(
                         (0..40).map(|_| ask(ip, name, kind, offered, transport).expect("an answer")),
                     );
-                    let (first, chosen) = (&answers[0], |answer: &Answer| {
-                        BTreeSet::from_iter(answer.records.clone())
-                    });
+                    let first = &answers[0];
+                    let chosen = |answer: &Answer| BTreeSet::from_iter(answer.records.clone());
                     let order_varies = answers.iter().any(|answer| answer.records != first.records);
                     let choice_varies = answers.iter().any(|answer| chosen(answer) != chosen(first));
                     (

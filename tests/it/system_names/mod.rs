@@ -26,7 +26,8 @@ const ENTER: &str = r#"ip link set lo up
 /// The servers of a service that fit into a UDP packet only with EDNS, and of one that needs TCP.
 const FEW: [u8; 6] = [1, 2, 3, 4, 5, 6];
 const MANY: [u8; 100] = {
-    let (mut numbers, mut number) = ([0; 100], 0);
+    let mut numbers = [0; 100];
+    let mut number = 0;
     while number < 100 {
         numbers[number as usize] = number + 1;
         number += 1;
@@ -56,11 +57,16 @@ fn is_inside(hosts: &str, resolv: &str) -> bool {
             .env(INSIDE, directory.path());
         command
     };
-    if !enter().arg("true").output().is_ok_and(|it| it.status.success()) {
+    if !enter()
+        .arg("true")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         crate::skipped("the system's names", "unshare cannot make the namespaces");
         return false;
     }
-    let (program, test) = (env::current_exe().expect("a path"), thread::current());
+    let program = env::current_exe().expect("a path");
+    let test = thread::current();
     let test = [
         "--exact",
         "--nocapture",
@@ -84,9 +90,12 @@ fn expect_name(router: &Process, name: &str, field: &str, holds: impl Fn(&[Value
         let page: Value = serde_json::from_str(&scrape::get(router.admin(), "/names").1).expect("JSON");
         let mut names = page["names"].as_array().into_iter().flatten();
         let found = names
-            .find(|it| it["name"] == name)
-            .and_then(|it| it[field].as_array());
-        found.filter(|it| holds(it)).map(drop).ok_or(page.to_string())
+            .find(|entry| entry["name"] == name)
+            .and_then(|entry| entry[field].as_array());
+        found
+            .filter(|found| holds(found))
+            .map(drop)
+            .ok_or(page.to_string())
     });
 }
 

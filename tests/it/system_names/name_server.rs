@@ -95,12 +95,15 @@ fn record(name: usize, kind: u8, data: &[u8]) -> Vec<u8> {
 
 /// Builds the answer to a query (RFC 1035, section 4.1). An answer that is cut is not marked so.
 fn answer(zone: Zone, query: &[u8], transport: Transport) -> Vec<u8> {
-    let (mut end, mut name) = (12, Vec::new());
+    let mut end = 12;
+    let mut name = Vec::new();
     while let length @ 1.. = usize::from(query[end]) {
         name.push(String::from_utf8_lossy(&query[end + 1..=end + length]).to_lowercase());
         end += 1 + length;
     }
-    let (name, kind, question) = (name.join("."), query[end + 2], &query[12..end + 5]);
+    let name = name.join(".");
+    let kind = query[end + 2];
+    let question = &query[12..end + 5];
     let offered = (query[11] > 0).then(|| u16::from_be_bytes([query[end + 8], query[end + 9]]));
     let (most_records, most_bytes) = match (transport, offered.map(usize::from)) {
         (Transport::Tcp, _) => (usize::MAX, usize::from(u16::MAX)),

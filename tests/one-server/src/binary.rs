@@ -69,7 +69,8 @@ fn big_endian(bytes: &[u8]) -> u64 {
 }
 
 pub(crate) fn parse(request: &Request, input: &[u8]) -> Parsed {
-    let (mut replies, mut used) = (vec![Reply::from(Outcome::Absent); request.keys.len()], 0);
+    let mut replies = vec![Reply::from(Outcome::Absent); request.keys.len()];
+    let mut used = 0;
     loop {
         let header = input.get(used..used + HEADER_LEN)?;
         let number = |from: usize, to: usize| usize::try_from(big_endian(&header[from..to])).ok();

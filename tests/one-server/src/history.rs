@@ -158,7 +158,7 @@ impl History {
         let writes = self
             .records
             .iter()
-            .filter(|it| it.sent < now && it.command != Command::Get);
+            .filter(|record| record.sent < now && record.command != Command::Get);
         let writes = Vec::from_iter(writes);
         writes.iter().enumerate().any(|(place, later)| {
             let is_open = |earlier: &&Record| earlier.answer.as_ref().is_none_or(|(at, _)| *at > later.sent);
@@ -175,10 +175,8 @@ impl History {
         let is_error = |(_, number): &&(Moment, usize)| {
             matches!(self.records[*number].answer, Some((_, Outcome::Error(_))))
         };
-        if let Some(error) = answers
-            .iter()
-            .find(is_error)
-            .filter(|_| allowances.faults == Faults::None)
+        if let Some(error) = answers.iter().find(is_error)
+            && allowances.faults == Faults::None
         {
             return Some(*error);
         }

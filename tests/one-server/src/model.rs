@@ -79,7 +79,8 @@ impl Item {
     }
 
     fn created(data: String) -> Self {
-        let (flags, ttl) = (0, CREATED_TTL);
+        let flags = 0;
+        let ttl = CREATED_TTL;
         Self::new(Value { data, flags, ttl })
     }
 
@@ -149,7 +150,8 @@ fn execute(command: &Command, item: Option<Item>) -> (Outcome, Option<Item>) {
         Command::Delete(_) => (Outcome::Done, None),
         Command::Invalidate => {
             let mut stale = Item::new(item.value);
-            (stale.is_stale, stale.can_be_copied) = (Some(true), false);
+            stale.is_stale = Some(true);
+            stale.can_be_copied = false;
             (Outcome::Done, Some(stale))
         }
         Command::Count { delta, .. } => match item.value.data.parse::<u64>() {
@@ -197,7 +199,9 @@ impl Operation {
             }
             outcome => *outcome == expected,
         };
-        if let Some(item) = after.as_mut().filter(|_| *outcome != Outcome::Conflict) {
+        if let Some(item) = after.as_mut()
+            && *outcome != Outcome::Conflict
+        {
             item.sources.insert(self.number);
         }
         fits.then_some(after)

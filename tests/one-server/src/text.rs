@@ -13,10 +13,8 @@ pub(crate) fn encode(request: &Request) -> String {
 }
 
 fn classic(request: &Request) -> String {
-    let (key, unique) = (
-        request.keys.join(" "),
-        if request.wants_unique { "s" } else { "" },
-    );
+    let key = request.keys.join(" ");
+    let unique = if request.wants_unique { "s" } else { "" };
     match &request.command {
         Command::GetAndTouch(ttl) => format!("gat{unique} {ttl} {key}\r\n"),
         Command::Touch(ttl) => format!("touch {key} {ttl}\r\n"),
@@ -44,7 +42,8 @@ fn classic(request: &Request) -> String {
 }
 
 fn meta(request: &Request) -> String {
-    let (key, unique) = (&request.keys[0], if request.wants_unique { " c" } else { "" });
+    let key = &request.keys[0];
+    let unique = if request.wants_unique { " c" } else { "" };
     match &request.command {
         Command::Get => format!("mg {key} v f t{unique} {OPAQUE}\r\n"),
         // Versions of memcached differ in whether `t` is the time before or after `T`.
@@ -157,8 +156,10 @@ fn meta_reply(command: &Command, lines: &mut Lines<'_>) -> Option<Reply> {
         code @ ("HD" | "NS" | "EX") if words.contains(&OPAQUE) => status(command, code),
         _ => status(command, line),
     };
-    let unique = flag('c')
-        .filter(|_| outcome != Outcome::Absent)
-        .and_then(|unique| unique.parse().ok());
+    let unique = if outcome != Outcome::Absent {
+        flag('c').and_then(|unique| unique.parse().ok())
+    } else {
+        None
+    };
     Some(Reply { outcome, unique })
 }
