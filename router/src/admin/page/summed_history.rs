@@ -154,9 +154,9 @@ pub(super) fn prefer_recorded(sum: &mut Value, recorded: &Value, machines: &[Opt
         values
     };
     sum["machines"] = json!({
-        "servers": line(|it| it.servers),
-        "in_sync": line(|it| it.in_sync),
-        "memory_bytes": line(|it| it.memory_bytes.round()),
+        "servers": line(|point| point.servers),
+        "in_sync": line(|point| point.in_sync),
+        "memory_bytes": line(|point| point.memory_bytes.round()),
     });
 }
 
