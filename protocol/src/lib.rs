@@ -71,6 +71,7 @@ pub mod encode;
 mod parse;
 
 mod decoder;
+
 #[doc(hidden)]
 pub mod internal;
 
