@@ -276,7 +276,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
 
 /// Names a running router that has a record of `pool`, and has not given it to the store yet.
 fn holder_of(round: &mut Round<'_>, pool: &str) -> Option<String> {
-    if !round.deployment.has_coordinator || host::without("EmptyDisksWait") {
+    if !round.deployment.has_coordinator || host::without(host::Rule::EmptyDisksWait) {
         return None;
     }
     if round.announced.known_by_absent.contains(pool) {

@@ -33,7 +33,8 @@ pub fn unannounced_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> 
     let state = ledger.state.lock();
     let all = state.accounts.iter().flat_map(|account| {
         let keys = account.backlog.iter().filter(|(sequence, key)| {
-            !key.is_empty() && (!account.outgoing.was_known(*sequence) || host::without("KnownDeletesStay"))
+            !key.is_empty()
+                && (!account.outgoing.was_known(*sequence) || host::without(host::Rule::KnownDeletesStay))
         });
         keys.map(|(_, key)| (key.to_vec(), account.name.clone()))
     });

@@ -79,7 +79,7 @@ impl Membership {
     }
 
     async fn check_quorum(&self, ring: &ResizeRecord, quorum: &mut Quorum) -> Majority {
-        if self.has_earlier_release() || host::without("MinoritiesStop") {
+        if self.has_earlier_release() || host::without(host::Rule::MinoritiesStop) {
             quorum.on_enough();
             return Majority::NotNeeded;
         }

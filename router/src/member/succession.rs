@@ -70,7 +70,10 @@ impl Membership {
         let outlook = outlook(&me, &others, &ring);
         self.presence
             .send_modify(|own| own.has_majority = outlook.has_majority);
-        match outlook.takes_over && !self.has_earlier_release() && !host::without("MajoritiesTakeOver") {
+        match outlook.takes_over
+            && !self.has_earlier_release()
+            && !host::without(host::Rule::MajoritiesTakeOver)
+        {
             true => role.replace(silent).await,
             false => Ok(()),
         }

@@ -131,7 +131,7 @@ impl Role {
         let asked =
             role::witnesses(&me, claim, heard).map(|witness| self.setup.network.holdings(&witness.via, None));
         let mut asked = Vec::from_iter(asked);
-        if host::without("TakeoversCollectRecords") {
+        if host::without(host::Rule::TakeoversCollectRecords) {
             asked.clear();
         }
         let mut all = Vec::from_iter(join_all(asked).await.into_iter().flatten());

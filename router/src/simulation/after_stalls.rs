@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use host::Rule;
 use host::simulation::{Link, elapsed};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Process, ServerKind};
-use super::script::{SECOND, cluster, in_edited_cluster, set_links};
+use super::script::{SECOND, cluster, in_cluster_without, set_links};
 use super::talk::Talk;
 use super::world::World;
 
@@ -49,7 +50,7 @@ async fn freed_locks(world: &World, stall_ms: u32) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_lock_that_is_taken_just_after_a_stall_stays() {
-    let freed = |without: Option<&str>| {
+    let freed = |without: Option<Rule>| {
         let mut freed = Vec::new();
         for (routers, server_kind) in [
             (2, ServerKind::Node),
@@ -61,17 +62,15 @@ fn a_lock_that_is_taken_just_after_a_stall_stays() {
                 ..cluster(routers, 1)
             };
             freed.extend([1100, 1500, 2100, 3000, 5000, 9000].map(|stall_ms| {
-                in_edited_cluster(
-                    without.map(str::to_owned),
-                    (cluster, |_| {}),
-                    async move |world| freed_locks(&world, stall_ms).await,
-                )
+                in_cluster_without(without, cluster, async move |world| {
+                    freed_locks(&world, stall_ms).await
+                })
             }));
         }
         println!("without {without:?}: {freed:?}");
         freed.iter().sum::<usize>()
     };
-    assert!(freed(Some("OwnerDeletesFirst")) > 0);
+    assert!(freed(Some(Rule::OwnerDeletesFirst)) > 0);
     assert_eq!(freed(None), 0);
 }
 
@@ -103,7 +102,7 @@ async fn shared_locks(world: &World) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
-    let shared = |without: Option<&str>| {
+    let shared = |without: Option<Rule>| {
         [
             (ServerKind::Node, 1),
             (ServerKind::Memcached, 1),
@@ -115,13 +114,11 @@ fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
                 servers: replicas,
                 ..cluster(2, replicas)
             };
-            in_edited_cluster(without.map(str::to_owned), (cluster, |_| {}), async |world| {
-                shared_locks(&world).await
-            })
+            in_cluster_without(without, cluster, async |world| shared_locks(&world).await)
         })
     };
     assert_eq!(shared(None), [0; 3]);
-    assert_ne!(shared(Some("DeletedAddsFail")), [0; 3]);
+    assert_ne!(shared(Some(Rule::DeletedAddsFail)), [0; 3]);
 }
 
 /// Clients count while both servers stall. Returns how many counters have fallen or vanished.
@@ -162,7 +159,7 @@ async fn lost_counters(world: &World, [first, second]: [(u32, u32); 2]) -> usize
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_counter_outlasts_short_stalls_of_both_its_servers() {
-    let lost = |without: Option<&str>| {
+    let lost = |without: Option<Rule>| {
         let mut lost = Vec::new();
         for (routers, server_kind) in [(1, ServerKind::Node), (2, ServerKind::Memcached)] {
             let cluster = Cluster {
@@ -182,17 +179,15 @@ fn a_counter_outlasts_short_stalls_of_both_its_servers() {
                 [(0, 4000), (3500, 5000)],
                 [(0, 4000), (2500, 5500)],
             ] {
-                lost.push(in_edited_cluster(
-                    without.map(str::to_owned),
-                    (cluster, |_| {}),
-                    async move |world| lost_counters(&world, stalls).await,
-                ));
+                lost.push(in_cluster_without(without, cluster, async move |world| {
+                    lost_counters(&world, stalls).await
+                }));
             }
         }
         println!("without {without:?}: {lost:?}");
         lost.iter().sum::<usize>()
     };
-    assert!(lost(Some("LastCopyStays")) > 0);
+    assert!(lost(Some(Rule::LastCopyStays)) > 0);
     assert_eq!(lost(None), 0);
 }
 
@@ -235,23 +230,21 @@ async fn bad_counts(world: &World, server: usize) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_write_keeps_its_turn_while_it_waits_for_a_stalled_server() {
-    let bad = |without: Option<&str>| {
+    let bad = |without: Option<Rule>| {
         let cases = [(1, 0), (2, 0), (5, 0), (5, 1)].map(|(timeout_s, server)| {
             let cluster = Cluster {
                 server_timeout: timeout_s * SECOND,
                 servers: 2,
                 ..cluster(2, 2)
             };
-            in_edited_cluster(
-                without.map(str::to_owned),
-                (cluster, |_| {}),
-                async move |world| bad_counts(&world, server).await,
-            )
+            in_cluster_without(without, cluster, async move |world| {
+                bad_counts(&world, server).await
+            })
         });
         println!("without {without:?}: {cases:?}");
         cases.iter().sum::<usize>()
     };
-    assert!(bad(Some("UnreadTurnsAreRenewed")) > 0);
+    assert!(bad(Some(Rule::UnreadTurnsAreRenewed)) > 0);
     assert_eq!(bad(None), 0);
 }
 
@@ -293,7 +286,7 @@ async fn missed_logins(world: &World, stall_ms: u32) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_login_is_found_while_its_set_waits_for_a_stalled_server() {
-    let missed = |without: Option<&str>| {
+    let missed = |without: Option<Rule>| {
         let mut missed = Vec::new();
         for (routers, replicas) in [(1, 2), (2, 2), (2, 3)] {
             let cluster = Cluster {
@@ -301,16 +294,14 @@ fn a_login_is_found_while_its_set_waits_for_a_stalled_server() {
                 ..cluster(routers, replicas)
             };
             missed.extend([800, 1100, 1500, 3000].map(|stall_ms| {
-                in_edited_cluster(
-                    without.map(str::to_owned),
-                    (cluster, |_| {}),
-                    async move |world| missed_logins(&world, stall_ms).await,
-                )
+                in_cluster_without(without, cluster, async move |world| {
+                    missed_logins(&world, stall_ms).await
+                })
             }));
         }
         println!("without {without:?}: {missed:?}");
         missed.iter().sum::<usize>()
     };
-    assert!(missed(Some("GetsAwaitStalls")) > 0);
+    assert!(missed(Some(Rule::GetsAwaitStalls)) > 0);
     assert_eq!(missed(None), 0);
 }

@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use host::Rule;
 use host::simulation::{Direction, Link, elapsed};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Coordinator, Extra, Process, ServerKind};
-use super::script::{SECOND, cluster, in_cluster, in_edited_cluster};
+use super::script::{SECOND, cluster, in_cluster, in_cluster_without};
 use super::talk::Talk;
 use super::world::World;
 
@@ -71,26 +72,22 @@ fn with_workers(routers: usize, replicas: usize, extra: Extra) -> Cluster {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_late_write_does_not_undo_the_next_one_at_another_worker() {
-    let undone = |without: Option<&str>, cluster, (write, pauses): (&'static str, bool)| {
-        in_edited_cluster(
-            without.map(str::to_owned),
-            (cluster, |_| {}),
-            async move |world| {
-                count(send(&world, 0, "md KEY~").await, "NF").await;
-                delay_some_connections(&world, 700 * MS);
-                // The client has not even closed its first connection.
-                let _first = send(&world, 0, write).await;
-                sleep(20 * MS).await;
-                // The router has read the write, and its server has not got it.
-                pauses.then(|| world.routers[0].machine.pause());
-                let deletes = send(&world, 0, "delete KEY~").await;
-                sleep(400 * MS).await;
-                pauses.then(|| world.routers[0].machine.resume());
-                assert_eq!(count(deletes, "SERVER_ERROR").await, 0);
-                sleep(SECOND).await;
-                keys_with(&world, "old").await
-            },
-        )
+    let undone = |without: Option<Rule>, cluster, (write, pauses): (&'static str, bool)| {
+        in_cluster_without(without, cluster, async move |world| {
+            count(send(&world, 0, "md KEY~").await, "NF").await;
+            delay_some_connections(&world, 700 * MS);
+            // The client has not even closed its first connection.
+            let _first = send(&world, 0, write).await;
+            sleep(20 * MS).await;
+            // The router has read the write, and its server has not got it.
+            pauses.then(|| world.routers[0].machine.pause());
+            let deletes = send(&world, 0, "delete KEY~").await;
+            sleep(400 * MS).await;
+            pauses.then(|| world.routers[0].machine.resume());
+            assert_eq!(count(deletes, "SERVER_ERROR").await, 0);
+            sleep(SECOND).await;
+            keys_with(&world, "old").await
+        })
     };
     let (set, add) = ("set KEY 0 0 3~old~", "add KEY 0 0 3~old~");
     for (replicas, extra) in [
@@ -109,7 +106,7 @@ fn a_late_write_does_not_undo_the_next_one_at_another_worker() {
             assert_eq!(undone(None, cluster, case), 0, "{case:?}, {cluster:?}");
         }
         assert!(
-            undone(Some("WritesKeepTheirOrder"), cluster, (add, false)) > 0,
+            undone(Some(Rule::WritesKeepTheirOrder), cluster, (add, false)) > 0,
             "{cluster:?}"
         );
     }
@@ -383,44 +380,40 @@ fn a_router_stops_without_the_reply_to_an_add_that_is_two_timeouts_old() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn no_router_acts_on_the_doubts_that_a_stopped_one_has_ended() {
-    let locks_left = |without: Option<&str>, (server_kind, coordinator, away_ms): (_, _, u32)| {
+    let locks_left = |without: Option<Rule>, (server_kind, coordinator, away_ms): (_, _, u32)| {
         let cluster = Cluster {
             server_kind,
             coordinator,
             ..with_workers(2, 1, Extra::Nothing)
         };
-        in_edited_cluster(
-            without.map(str::to_owned),
-            (cluster, |_| {}),
-            async move |world| {
-                fill(&world, 0, "holder").await;
-                // The other servers get the notice of the doubts.
-                let router = world.routers[0].machine;
-                let server = world.machine(Process::Server(0));
-                server.pause();
-                count(send(&world, 0, "add KEY 0 0 3~add~").await, "").await;
-                world.running(0).unwrap().terminate.notify_one();
-                sleep(SECOND / 2).await;
-                server.resume();
-                while router.is_alive() {
-                    sleep(MS).await;
-                }
-                sleep(away_ms * MS).await;
-                if coordinator == Coordinator::Separate {
-                    // The successor reads the servers first.
-                    router.set_link(world.machine(Process::Coordinator), Link::Slow(20 * MS));
-                }
-                world.start(Process::Router(0), None);
-                sleep(15 * SECOND).await;
-                keys_with(&world, "holder").await
-            },
-        )
+        in_cluster_without(without, cluster, async move |world| {
+            fill(&world, 0, "holder").await;
+            // The other servers get the notice of the doubts.
+            let router = world.routers[0].machine;
+            let server = world.machine(Process::Server(0));
+            server.pause();
+            count(send(&world, 0, "add KEY 0 0 3~add~").await, "").await;
+            world.running(0).unwrap().terminate.notify_one();
+            sleep(SECOND / 2).await;
+            server.resume();
+            while router.is_alive() {
+                sleep(MS).await;
+            }
+            sleep(away_ms * MS).await;
+            if coordinator == Coordinator::Separate {
+                // The successor reads the servers first.
+                router.set_link(world.machine(Process::Coordinator), Link::Slow(20 * MS));
+            }
+            world.start(Process::Router(0), None);
+            sleep(15 * SECOND).await;
+            keys_with(&world, "holder").await
+        })
     };
     let mut lost_without = 0;
     for server_kind in [ServerKind::Node, ServerKind::Memcached] {
         for coordinator in [Coordinator::Separate, Coordinator::FirstRouter] {
             for case in [0, 3000].map(|away_ms| (server_kind, coordinator, away_ms)) {
-                let left = locks_left(Some("LastNoticeReachesTheServers"), case);
+                let left = locks_left(Some(Rule::LastNoticeReachesTheServers), case);
                 println!("{case:?}: {left} locks are left without the last notice");
                 lost_without += KEYS.len() - left;
                 assert_eq!(locks_left(None, case), KEYS.len(), "{case:?}");

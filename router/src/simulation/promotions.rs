@@ -4,12 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::coordinator::How;
+use host::Rule;
 use host::simulation::{Dice, DiskImage, Link};
 use tokio::time::sleep;
 
 use super::operator::Operator;
 use super::plan::{Cluster, Coordinator, Plan, Process, Way};
-use super::script::{SECOND, cluster, in_edited_cluster};
+use super::script::{SECOND, cluster, in_cluster_without, in_edited_cluster};
 use super::story::two_coordinators;
 use super::talk::Talk;
 use super::world::World;
@@ -28,11 +29,11 @@ fn three(replicas: usize) -> Cluster {
 
 /// The results of `script` with all rules, and without `rule`.
 fn with_and_without<T: 'static>(
-    rule: &str,
+    rule: Rule,
     cluster: Cluster,
     script: impl AsyncFn(Rc<World>) -> T + Copy + 'static,
 ) -> [T; 2] {
-    [None, Some(rule.to_owned())].map(|without| in_edited_cluster(without, (cluster, |_| {}), script))
+    [None, Some(rule)].map(|without| in_cluster_without(without, cluster, script))
 }
 
 fn operator(world: &Rc<World>) -> Operator {
@@ -108,7 +109,7 @@ fn a_reinstalled_coordinator_takes_the_records_of_the_others() {
             two_coordinators(&world).is_none(),
         )
     };
-    let [with, without] = with_and_without("TermsAreFollowed", three(1), script);
+    let [with, without] = with_and_without(Rule::TermsAreFollowed, three(1), script);
     assert_eq!(with, (KEYS, KEYS, true));
     assert!(!without.2);
 }
@@ -136,7 +137,7 @@ fn a_new_router_does_not_overrule_the_others_at_a_store_that_has_lost_its_data()
         sleep(20 * SECOND).await;
         count(&world, 0, 1).await
     };
-    let [with, without] = with_and_without("EmptyDisksWait", cluster(2, 1), script);
+    let [with, without] = with_and_without(Rule::EmptyDisksWait, cluster(2, 1), script);
     assert!(with == KEYS && without < KEYS, "{with} {without}");
 }
 
@@ -154,7 +155,7 @@ fn a_former_coordinator_that_boots_after_a_takeover_follows_before_it_serves() {
         sleep(SECOND / 10).await;
         (count(&world, 0, 2).await, two_coordinators(&world).is_none())
     };
-    let [with, without] = with_and_without("TermsAreFollowed", three(1), script);
+    let [with, without] = with_and_without(Rule::TermsAreFollowed, three(1), script);
     assert_eq!((with, without.1), ((KEYS, true), false));
 }
 
@@ -214,7 +215,7 @@ fn two_promotions_that_both_resize_end_with_one_coordinator_and_no_stale_value()
         assert_eq!(two_coordinators(&world), None);
         count(&world, 1, 2).await + count(&world, 2, 2).await
     };
-    let [with, without] = with_and_without("LosingLinesAreCleaned", three(1), script);
+    let [with, without] = with_and_without(Rule::LosingLinesAreCleaned, three(1), script);
     assert!(with == 0 && without > 0, "{with} {without}");
 }
 
@@ -232,7 +233,7 @@ fn a_router_that_has_missed_a_resize_takes_over_with_the_newest_records() {
         sleep(10 * SECOND).await;
         count(&world, 1, 1).await
     };
-    let [with, without] = with_and_without("TakeoversCollectRecords", three(1), script);
+    let [with, without] = with_and_without(Rule::TakeoversCollectRecords, three(1), script);
     assert!(with == KEYS && without < KEYS, "{with} {without}");
 }
 
@@ -271,7 +272,7 @@ fn a_router_that_starts_without_its_coordinator_lets_gets_wait() {
         sleep(SECOND / 10).await;
         count(&world, 1, 1).await
     };
-    let [with, without] = with_and_without("StartingRoutersWait", three(2), script);
+    let [with, without] = with_and_without(Rule::StartingRoutersWait, three(2), script);
     assert!(with == KEYS && without < KEYS, "{with} {without}");
 }
 
@@ -310,7 +311,7 @@ fn a_moved_coordinator_resumes_without_a_witness_once_it_reaches_a_server() {
         assert_eq!(two_coordinators(&world), None);
         Some(count(&world, 1, 1).await)
     };
-    let found = with_and_without("MovedCoordinatorsResume", three(1), script);
+    let found = with_and_without(Rule::MovedCoordinatorsResume, three(1), script);
     assert_eq!(found, [Some(KEYS), None]);
 }
 
@@ -376,7 +377,7 @@ fn a_clone_that_has_taken_the_role_yields_to_its_original_at_no_cost() {
         assert_eq!(two_coordinators(&world), None);
         (is_coordinator(&world, 0), count(&world, 1, 1).await)
     };
-    let [with, without] = with_and_without("ClonesYield", three(1), script);
+    let [with, without] = with_and_without(Rule::ClonesYield, three(1), script);
     assert_eq!((with, without.0), ((true, KEYS), false));
 }
 
@@ -412,7 +413,7 @@ fn a_router_that_moves_twice_within_seconds_empties_no_server() {
         router_dead_after: 10 * SECOND,
         ..three(1)
     };
-    let [with, without] = with_and_without("FormerIdsAreSaved", cluster, script);
+    let [with, without] = with_and_without(Rule::FormerIdsAreSaved, cluster, script);
     assert!(with == KEYS && without < KEYS, "{with} {without}");
 }
 
@@ -442,7 +443,7 @@ fn no_value_returns_when_a_router_is_restored_while_a_server_is_blocked() {
             sleep(20 * SECOND).await;
             (count(&world, 2, 1).await, count(&world, 2, 2).await)
         };
-        let [with, without] = with_and_without("RestoredDirectoriesAreNoticed", three(2), script);
+        let [with, without] = with_and_without(Rule::RestoredDirectoriesAreNoticed, three(2), script);
         assert!(
             with == (0, KEYS) && without.0 > 0,
             "{router}, {is_in_outage}: {with:?} {without:?}"

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::operator::Operator;
 use super::plan::{Cluster, ErrorReply, Extra, Plan, Process, Way};
-use super::script::{SECOND, cluster, in_cluster, in_cluster_without, in_edited_cluster, set_links};
+use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
 use super::talk::Talk;
 
 #[test]
@@ -60,13 +60,13 @@ fn requests_that_wait_for_each_other_get_an_error_at_the_deadline() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() {
-    let found = |without: Option<&str>| {
+    let found = |without: Option<Rule>| {
         let with_gutter = Cluster {
             extra: Extra::Failover,
             servers: 4,
             ..cluster(1, 1)
         };
-        in_edited_cluster(without.map(str::to_owned), (with_gutter, |_| {}), async |world| {
+        in_cluster_without(without, with_gutter, async |world| {
             let mut talk = Talk::with(&world, 0).await;
             let sets = String::from_iter((0..40).map(|key| format!("set moved:{key} 0 0 1~x~")));
             talk.ask(&sets, 40).await;
@@ -95,7 +95,7 @@ fn no_get_finds_an_item_that_a_write_has_missed_at_the_gutter_during_a_change() 
         })
     };
     assert_eq!(found(None), 0);
-    assert!(found(Some("FailoverTrustsOnlySets")) > 0);
+    assert!(found(Some(Rule::FailoverTrustsOnlySets)) > 0);
 }
 
 #[test]
@@ -167,9 +167,8 @@ fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
     use ErrorReply::{ClientError, ClientErrorForWrites, Error, ErrorForWrites, Unauthenticated};
     const KEYS: usize = 30;
     // Returns how many old values are read, and how many of the keys that nobody has written.
-    let found = |without: Option<&str>, replicas, reply| {
-        let setup = (cluster(2, replicas), (|_| {}) as fn(&mut _));
-        in_edited_cluster(without.map(str::to_owned), setup, async move |world| {
+    let found = |without: Option<Rule>, replicas, reply| {
+        in_cluster_without(without, cluster(2, replicas), async move |world| {
             let ask = async |router, request: &str| {
                 let mut replies = Vec::new();
                 for key in 0..KEYS {
@@ -216,7 +215,7 @@ fn no_value_returns_from_a_server_that_has_answered_writes_with_errors() {
                 "{reply:?}, {replicas} replicas"
             );
         }
-        let [old, _] = found(Some("ErrorsAreNoConfirmations"), replicas, ClientError);
+        let [old, _] = found(Some(Rule::ErrorsAreNoConfirmations), replicas, ClientError);
         assert!(old > 0, "{replicas} replicas");
     }
 }

@@ -3,12 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use host::Rule;
 use host::simulation::{Dice, Link};
 use tokio::time::sleep;
 
 use super::operator::Operator;
 use super::plan::{Cluster, Plan, Process, Way};
-use super::script::{SECOND, cluster, in_edited_cluster};
+use super::script::{SECOND, cluster, in_cluster_without};
 use super::talk::Talk;
 use super::world::World;
 
@@ -60,8 +61,7 @@ fn a_delete_that_the_other_routers_knew_removes_no_newer_login() {
         router_dead_after: 5 * SECOND,
         ..cluster(2, 1)
     };
-    let kept =
-        |without: Option<&str>| in_edited_cluster(without.map(str::to_owned), (cluster, |_| {}), kept_logins);
+    let kept = |without: Option<Rule>| in_cluster_without(without, cluster, kept_logins);
     assert_eq!(kept(None), KEYS);
-    assert!(kept(Some("KnownDeletesStay")) < KEYS);
+    assert!(kept(Some(Rule::KnownDeletesStay)) < KEYS);
 }

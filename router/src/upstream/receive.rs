@@ -232,7 +232,7 @@ impl ServerConnection {
         if input.starts_with(TOO_MANY) {
             return Some(FULL);
         }
-        if host::without("ErrorsAreNoConfirmations") {
+        if host::without(host::Rule::ErrorsAreNoConfirmations) {
             return None;
         }
         if authentication::is_demanded_by(input) {
@@ -331,7 +331,7 @@ impl ServerConnection {
             // A write to replicas keeps its item at the other owners.
             && !matches!(asked.to, ReplyTo::Task { .. })
             && invalidation::internal::has_pending_delete(&self.ledger, &self.destination, key)
-            && !host::without("DeletedAddsFail")
+            && !host::without(host::Rule::DeletedAddsFail)
         {
             self.refused_key.extend_from_slice(key);
         }

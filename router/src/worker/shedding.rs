@@ -297,7 +297,8 @@ impl Core {
 
     /// Starts the worker's task for the next batch of refused writes, unless it has one.
     pub(super) fn begin_clean_up(&mut self) {
-        let is_due = self.common.writes.refused.has_any() && !host::without("RefusedWritesAreCleanedUp");
+        let is_due =
+            self.common.writes.refused.has_any() && !host::without(host::Rule::RefusedWritesAreCleanedUp);
         if is_due && self.cleaner.is_none() {
             let route = Rc::clone(&self.clean_up) as Handle;
             let serving = self.serving.take();

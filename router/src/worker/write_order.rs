@@ -153,7 +153,7 @@ impl Core {
         let usual_us = |server| reply_times(&self.shared.invalidations.replica(server)).usual_us();
         let usual_us = way.servers().iter().map(|server| usual_us(server)).max();
         let stage = self.common.writes.open.expect(ticket, usual_us.unwrap_or(0));
-        (stage == Stage::Waiting && !host::without("WritesKeepTheirOrder")).then(|| Box::new(way))
+        (stage == Stage::Waiting && !host::without(host::Rule::WritesKeepTheirOrder)).then(|| Box::new(way))
     }
 
     #[cold]

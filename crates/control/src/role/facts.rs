@@ -213,7 +213,9 @@ impl Own {
             true => self.leads_since_unix_ms < claim.presumed_unix_ms,
             false => self.report.is_in_touch() && claim.presumed_unix_ms.is_some(),
         };
-        was_running && self.report.claim.as_ref().is_some_and(is_resumption) && !host::without("ClonesYield")
+        was_running
+            && self.report.claim.as_ref().is_some_and(is_resumption)
+            && !host::without(host::Rule::ClonesYield)
     }
 
     /// Whether the role is this router's, unless the router of `claim` turns out to be running.

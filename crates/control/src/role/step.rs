@@ -75,7 +75,7 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
         if has_witness || has_store && (is_mine || me.routers.is_empty()) {
             return Some(Step::Resume(claim));
         }
-        if has_store && own.silence >= PRESUMED_AFTER && !host::without("MovedCoordinatorsResume") {
+        if has_store && own.silence >= PRESUMED_AFTER && !host::without(host::Rule::MovedCoordinatorsResume) {
             return Some(Step::Presume(claim));
         }
     }
@@ -111,7 +111,8 @@ fn highest_claim(own: &Own, heard: &Heard) -> Option<Claim> {
     let all = claims_in(heard)
         .filter(|claim| !own.disproves(claim))
         .chain([first]);
-    let claims = all.filter(|claim| claim.is_of_cluster(first) && !host::without("TermsAreFollowed"));
+    let claims =
+        all.filter(|claim| claim.is_of_cluster(first) && !host::without(host::Rule::TermsAreFollowed));
     Some(claims.max().unwrap_or(first).clone())
 }
 
@@ -122,7 +123,7 @@ fn highest_claim(own: &Own, heard: &Heard) -> Option<Claim> {
 fn joins(own: &Own, answer: &Answer) -> bool {
     let me = &own.report;
     let other = &answer.report;
-    if host::without("TermsAreFollowed") {
+    if host::without(host::Rule::TermsAreFollowed) {
         return false;
     }
     let Some(theirs) = &other.claim else {

@@ -59,7 +59,7 @@ impl Foreign {
     pub(crate) fn help_at(&self, now: Instant) -> Option<Instant> {
         // The next notice leaves out the keys that are done.
         let repeats_keys = self.notice.first.is_some_and(|first| first <= self.done.upto);
-        match (self.notice.reaches || repeats_keys) && !host::without("OwnerDeletesFirst") {
+        match (self.notice.reaches || repeats_keys) && !host::without(host::Rule::OwnerDeletesFirst) {
             true => Some(self.stuck_since? + HELP_AFTER),
             false => Some(now),
         }

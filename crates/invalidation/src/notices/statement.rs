@@ -184,7 +184,7 @@ impl Statement {
         let has_lost_power = predecessor.boot_id.is_some() && self.boot_id != predecessor.boot_id;
         let is_restored = self.found_position.is_some()
             && self.found_position < predecessor.saved_position
-            && !host::without("RestoredDirectoriesAreNoticed");
+            && !host::without(host::Rule::RestoredDirectoriesAreNoticed);
         !has_lost_power && !is_restored
     }
 }

@@ -36,7 +36,7 @@ impl Outage {
     /// Puts off work for another router until that one has had its chance.
     pub(crate) fn put_off(&self, due: Instant) -> Instant {
         match self.ended_at {
-            Some(at) if !host::without("OwnerDeletesFirst") => due.max(at + FOUND_WITHIN),
+            Some(at) if !host::without(host::Rule::OwnerDeletesFirst) => due.max(at + FOUND_WITHIN),
             _ => due,
         }
     }

@@ -540,7 +540,7 @@ async fn kind_by_stats(connection: &mut Connection, gate: &ServerBacklog) -> io:
             Err(error)
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Ok(host::without("ErrorsAreNoConfirmations").then_some(Kind::Other))
+            Ok(host::without(host::Rule::ErrorsAreNoConfirmations).then_some(Kind::Other))
         }
         // The connection broke during the reply to `stats`. That is a real error, not a proxy that rejects
         // the command.

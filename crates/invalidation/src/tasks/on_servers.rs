@@ -145,7 +145,7 @@ impl Poller {
     /// Publishes this router's pending deletes a last time. Its successor may read a server before the coordinator, and
     /// the coordinator may stop with this router. An earlier entry would then cost keys that are no longer in doubt.
     pub(crate) async fn leave(&self) {
-        if self.line().is_none() || host::without("LastNoticeReachesTheServers") {
+        if self.line().is_none() || host::without(host::Rule::LastNoticeReachesTheServers) {
             return;
         }
         let watchers = self.watchers.take();

@@ -84,7 +84,7 @@ impl Driver {
         match (self.has_served, self.has_store_failed) {
             (true, _) => None,
             _ if *self.shared.reach.borrow() == Reach::Minority => None,
-            _ if is_busy && !host::without("StartingRoutersWait") => Some(self.started + START_MAX),
+            _ if is_busy && !host::without(host::Rule::StartingRoutersWait) => Some(self.started + START_MAX),
             (false, true) => None,
             (false, false) => Some(self.started + PAUSE_MAX),
         }

@@ -53,7 +53,7 @@ impl Driver {
             let stale = stale_keys(was, self.seen.followed.get(pool)?, served)?;
             Some((pool.clone(), stale))
         });
-        if host::without("LosingLinesAreCleaned") {
+        if host::without(host::Rule::LosingLinesAreCleaned) {
             return Vec::new();
         }
         pools.collect()

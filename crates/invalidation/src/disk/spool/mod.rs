@@ -157,9 +157,9 @@ impl Spool {
             former => former.map_err(at(&path))?,
         };
         let former = String::from_utf8_lossy(&former);
-        let former = former
-            .lines()
-            .filter(|id| is_id(id.as_bytes()) && *id != present && !host::without("FormerIdsAreSaved"));
+        let former = former.lines().filter(|id| {
+            is_id(id.as_bytes()) && *id != present && !host::without(host::Rule::FormerIdsAreSaved)
+        });
         self.former_ids = former.take(FORMER_IDS_MAX - 1).map(str::to_owned).collect();
 
         let path = self.directory.join("router-home");

@@ -57,7 +57,8 @@ pub(super) fn only_reads(request: &RequestRef<'_>) -> bool {
 /// Only a `set` and a delete are sure to have. Another write may have failed in a read before it, as during a change of
 /// servers, or other servers of the child may have refused it and kept their item.
 pub(super) fn will_forget(op: Op, reply: &Reply) -> bool {
-    op.ignores_item() && reply.is_pending() || host::without("FailoverTrustsOnlySets") && op.leaves_old()
+    op.ignores_item() && reply.is_pending()
+        || host::without(host::Rule::FailoverTrustsOnlySets) && op.leaves_old()
 }
 
 /// Whether a child may have executed a write that must not take effect twice.

@@ -68,9 +68,9 @@ impl<'m> KeyLease<'m> {
     fn renew(&self, is_late: bool) {
         let taken = self.taken.borrow();
         let unread = self.unread.borrow();
-        let early = unread
-            .iter()
-            .filter(|(_, reply)| reply.has_got(Kind::Stored) && !host::without("UnreadTurnsAreRenewed"));
+        let early = unread.iter().filter(|(_, reply)| {
+            reply.has_got(Kind::Stored) && !host::without(host::Rule::UnreadTurnsAreRenewed)
+        });
         let leases = taken.iter().map(|(member, cas)| (member, cas.is_some()));
         for (member, has_item) in leases.chain(early.map(|(member, _)| (member, true))) {
             self.may_have_ended.update(|may| may || is_late);

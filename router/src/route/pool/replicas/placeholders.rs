@@ -143,7 +143,7 @@ pub(super) async fn delete<'m>(
     cx: &TaskContext,
 ) -> Option<bool> {
     let reply = member.ask(&Rc::new(request.delete()?), cx).await;
-    if reply.failed() || !reply.settles_delete() && !host::without("ErrorsAreNoConfirmations") {
+    if reply.failed() || !reply.settles_delete() && !host::without(host::Rule::ErrorsAreNoConfirmations) {
         missed.add(member, reply);
         return None;
     }

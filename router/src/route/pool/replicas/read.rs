@@ -563,7 +563,7 @@ fn await_write<'r>(owners: &Owners, search: Search, cx: &mut RouteContext<'_>) -
     };
     cx.memo = place.into();
     // The router's own reads can be steps of that write.
-    (request.counts_as_get() && !host::without("GetsAwaitStalls")).then_some(Step::Task)
+    (request.counts_as_get() && !host::without(host::Rule::GetsAwaitStalls)).then_some(Step::Task)
 }
 
 /// Replaces a miss that may be due to a [stage](super::staged_reads).

@@ -64,7 +64,8 @@ pub(super) async fn after_outage(
 #[cold]
 pub(super) fn awaits_lease(owners: &Owners, request: &RequestRef<'_>) -> bool {
     let holders = owners.in_order(request.key, request.hashed).holders;
-    holders.iter().all(|holder| awaits_renewal(&holder.account)) && !host::without("GetsAwaitStalls")
+    holders.iter().all(|holder| awaits_renewal(&holder.account))
+        && !host::without(host::Rule::GetsAwaitStalls)
 }
 
 /// Reads through `route` again when the lease is renewed. `failure` is the result of the first read, if it was sent.

@@ -671,7 +671,7 @@ impl<'m> Write<'m, '_> {
     fn only_counts(&self, request: &OwnedRequest) -> bool {
         matches!(request.op, Op::Incr | Op::Decr)
             && self.survey.held.is_item()
-            && !host::without("LastCopyStays")
+            && !host::without(host::Rule::LastCopyStays)
     }
 
     /// Lets the followers have their value back, so that one of them leads the next turn. Returns false if a command has
@@ -886,7 +886,7 @@ impl<'m> Write<'m, '_> {
         matches!(&self.placed[..], [only] if only.had_item && only.placeholder.is_some())
             && self.missed.has(self.survey.leader)
             && !self.loss.as_ref().is_some_and(Loss::repeats_command)
-            && !host::without("LastCopyStays")
+            && !host::without(host::Rule::LastCopyStays)
     }
 
     /// Ends a placeholder, with the value if this server should have it.
