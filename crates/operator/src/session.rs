@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use service::admin::Token;
 use service::admin::client::{RequestError, request_within};
+use service::internal::HttpFailure;
 
 use crate::args::Target;
 use crate::text::{paragraph, printable_json};
@@ -121,11 +122,11 @@ impl Session {
     fn explain(&self, error: RequestError) -> Failure {
         let address = &self.address;
         let (status, body) = match error {
-            RequestError::Io { source, .. } if source.to_string().contains("no HTTP") => {
+            RequestError::Io { source, .. } if HttpFailure::of(&source) == Some(HttpFailure::NoHttp) => {
                 return self.no_router();
             }
             // A port for clients closes the connection when it gets HTTP. So does a router that stops.
-            RequestError::Io { source, .. } if source.to_string().contains("closed before") => {
+            RequestError::Io { source, .. } if HttpFailure::of(&source) == Some(HttpFailure::ClosedEarly) => {
                 let why = format!(
                     "{address} has closed the connection. Is it the --admin address of a running router?"
                 );

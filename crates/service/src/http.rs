@@ -10,6 +10,8 @@ use hyper::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::http_failure::failure;
+
 /// Maximum size of a response's body, in bytes. It fits thousands of records of the coordination store.
 const ANSWER_LEN_MAX: usize = 16 << 20;
 
@@ -93,12 +95,5 @@ impl Request<'_> {
             // it.
             _ = connection => answer.await,
         }
-    }
-}
-
-fn failure(error: hyper::Error) -> io::Error {
-    match error.is_parse() {
-        true => io::Error::new(io::ErrorKind::InvalidData, "the answer is no HTTP"),
-        false => io::Error::other(error),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+pub use crate::http_failure::HttpFailure;
 pub use crate::system_names::{ask_system, look_up, look_up_in_thread};
 
 /// The version of Hearth, such as `0.2.0`. A build with the variable `HEARTH_COMMIT` adds that: `0.2.0+1a2b3c4d`.

@@ -5,7 +5,7 @@ pub mod arguments;
 pub mod cgroup;
 pub mod counter;
 pub mod exposition;
-pub mod http;
+mod http_failure;
 pub mod listen;
 pub mod logins;
 pub mod mistake;
@@ -15,6 +15,7 @@ mod print;
 mod system_names;
 
 pub mod histogram;
+pub mod http;
 pub mod text_file;
 
 pub mod secret_file;

@@ -139,10 +139,11 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::TcpListener;
 
-    use super::{Duration, request, request_within};
+    use super::{Duration, RequestError, request, request_within};
+    use crate::http_failure::HttpFailure;
 
     /// Sends a request to a server that answers with `response`. Returns the body or the error.
-    fn outcome(response: &'static str) -> String {
+    fn outcome(response: &'static str) -> Result<String, RequestError> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let server = std::thread::spawn(move || {
@@ -153,7 +154,7 @@ mod tests {
         });
         let answer = request("GET", &address, "/readyz", "", None);
         server.join().expect("no panic");
-        answer.unwrap_or_else(|error| error.to_string())
+        answer
     }
 
     /// The test runs inside a runtime, as some callers do.
@@ -171,8 +172,18 @@ mod tests {
             ),
             ("ERROR\r\nERROR\r\n", "the answer is no HTTP"),
         ] {
-            let outcome = outcome(response);
+            let outcome = outcome(response).unwrap_or_else(|error| error.to_string());
             assert!(outcome.ends_with(end), "{response:?}: {outcome}");
+        }
+    }
+
+    #[test]
+    fn another_protocol_differs_from_a_closed_connection() {
+        for (response, expected) in [("ERROR\r\n", HttpFailure::NoHttp), ("", HttpFailure::ClosedEarly)] {
+            let Err(RequestError::Io { source, .. }) = outcome(response) else {
+                panic!("{response:?} counts as an answer");
+            };
+            assert_eq!(HttpFailure::of(&source), Some(expected), "{source}");
         }
     }
 
