@@ -13,7 +13,7 @@ use servers::server::Server;
 
 use super::merged_stats;
 use super::routers::Reach;
-use super::server_stats::{Asked, ServerStats};
+use super::server_stats::{Asked, StatsRoute};
 use crate::net::ready::{SocketWaker, Token};
 use crate::route::engine::task::{TaskContext, join_all};
 use crate::route::engine::{Answer, Explanation, Handle, walk};
@@ -64,7 +64,7 @@ impl Core {
             let server = &upstream.destination;
             (server.address.to_string(), self.over(id, server, reach))
         });
-        let route: Handle = Rc::new(ServerStats::new(asked, servers.collect(), &self.shared));
+        let route: Handle = Rc::new(StatsRoute::new(asked, servers.collect(), &self.shared));
         self.begin_for(id, &route, asked.request(), to);
     }
 

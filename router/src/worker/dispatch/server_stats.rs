@@ -69,7 +69,7 @@ impl Asked {
 }
 
 /// Asks all servers. For one that is late, its last reply stands in.
-pub(super) struct ServerStats {
+pub(super) struct StatsRoute {
     asked: Asked,
     /// The address of each server, and the route to it.
     servers: Vec<(String, Handle)>,
@@ -79,7 +79,7 @@ pub(super) struct ServerStats {
     registry: Arc<Registry>,
 }
 
-impl ServerStats {
+impl StatsRoute {
     pub(super) fn new(asked: Asked, servers: Vec<(String, Handle)>, shared: &Shared) -> Self {
         let own = match asked {
             Asked::Plain => stats::general(shared),
@@ -159,7 +159,7 @@ impl ServerStats {
     }
 }
 
-impl Route for ServerStats {
+impl Route for StatsRoute {
     fn step<'r>(&'r self, _cx: &mut RouteContext<'_>) -> Step<'r> {
         Step::Task
     }
@@ -188,7 +188,7 @@ impl Route for ServerStats {
 
 /// Asks one server, and counts its reply even if the client has stopped waiting.
 struct Counted {
-    all: Rc<ServerStats>,
+    all: Rc<StatsRoute>,
     server: usize,
     question: Question,
 }
