@@ -1,7 +1,7 @@
 //! What a pool's record says about each server that holds copies.
 
 use serde::{Deserialize, Serialize};
-use servers::internal::{Process, is_same_start};
+use servers::internal::{Process, ServerStats, is_same_start};
 
 /// Identifies a server's process and flush count, as read from its `stats`. If this value changes, the server
 /// has lost items.
@@ -17,22 +17,32 @@ pub struct Run {
 impl Run {
     /// Reads a server's `stats`. `stat` returns the value with a name.
     pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
-        let process = Process::of(&stat);
+        let flushes = stat("cmd_flush").and_then(|text| text.parse().ok()).unwrap_or(0);
+        Self::new(&Process::of(stat), flushes)
+    }
+
+    fn new(process: &Process, flushes: u64) -> Self {
         let text = |number: Option<u64>| number.map_or_else(String::new, |number| number.to_string());
         let pid = text(process.pid);
         let started = process.started().unwrap_or(0);
-        let (id, started) = match process.contents_id {
+        let (id, started) = match &process.contents_id {
             Some(id) => (format!("{id}/{}", text(process.generation)), 0),
             // memcached takes both times from one counter, so its start time is exact.
             None if process.is_memcached => (format!("{pid}/{started}"), 0),
             None => (pid, started),
         };
-        let flushes = stat("cmd_flush").and_then(|text| text.parse().ok()).unwrap_or(0);
         Self { id, started, flushes }
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
         (&self.id, self.flushes) == (&other.id, other.flushes) && is_same_start(self.started, other.started)
+    }
+}
+
+#[doc(hidden)]
+impl From<&ServerStats> for Run {
+    fn from(stats: &ServerStats) -> Self {
+        Self::new(&stats.process, stats.flushes)
     }
 }
 

@@ -74,6 +74,7 @@ pub mod internal {
     };
     pub use crate::regions::outbox::{Outbox, Region, RegionStatus};
     pub use crate::tasks::connections::{step_timed_out, withdraw_oldest};
+    pub use crate::tasks::contents::{has_met_elsewhere, has_saved_items, origin};
     pub use crate::tasks::on_servers::read_bulletin;
 
     pub use crate::pending::majority::Majority;

@@ -1,31 +1,9 @@
 //! The statistics of memcached that do not mean what their names suggest. Each comment names the place in its source.
 
-use std::collections::HashMap;
 use std::io;
 
 use crate::plain::Connection;
-use crate::process::Process;
-
-/// The counters of live items that were removed to make room. No item is in two of them.
-///
-/// `evictions` counts only the tail of an LRU (`items.c`). The others count the items in a page that moves to another
-/// slab class (`slabs.c`), those in an overwritten page of extstore (`extstore.c`), and those that its compaction
-/// loses or leaves behind (`storage.c`). A `cache-node` reports its flash tier under the same names.
-pub const EVICTIONS: [&str; 5] = [
-    "evictions",
-    "slab_reassign_evictions_nomem",
-    "extstore_objects_evicted",
-    "extstore_compact_lost",
-    "extstore_compact_skipped",
-];
-
-/// A `cache-node` with `-F` reports this statistic, because it counts `cmd_flush` as memcached does.
-pub const FLUSH_DISABLED: &str = "hearth_flush_disabled";
-
-/// After how long without use a `cache-node` evicts items that were in use. It is missing while it evicts none.
-///
-/// `evicted_time` cannot tell that, because most evicted items were never read, and leave much sooner.
-pub const IDLE_EVICTION_SECONDS: &str = "hearth_idle_eviction_seconds";
+use crate::stats::ServerStats;
 
 /// The memory that holds the items of a memcached with extstore.
 ///
@@ -49,17 +27,13 @@ pub async fn has_refused_flushes(connection: &mut Connection) -> bool {
     settings.is_ok_and(|settings| settings.get("oldest").is_some_and(|oldest| oldest == "0"))
 }
 
-/// Like [`Connection::stats`], but `cmd_flush` is 0 if the server has carried out no flush.
-pub async fn stats_without_refused_flushes(
-    connection: &mut Connection,
-) -> io::Result<HashMap<String, String>> {
-    let mut stats = connection.stats().await?;
-    let has_flushes = stats.get("cmd_flush").is_some_and(|count| count != "0");
-    let is_memcached = || Process::of(|name| stats.get(name)).is_memcached;
-    if has_flushes
-        && (stats.contains_key(FLUSH_DISABLED) || is_memcached() && has_refused_flushes(connection).await)
+/// Like [`ServerStats::ask`], but `flushes` is 0 if the server has carried out no flush.
+pub async fn stats_without_refused_flushes(connection: &mut Connection) -> io::Result<ServerStats> {
+    let mut stats = ServerStats::ask(connection).await?;
+    if stats.flushes > 0
+        && (stats.is_flush_disabled || stats.process.is_memcached && has_refused_flushes(connection).await)
     {
-        stats.insert("cmd_flush".to_owned(), "0".to_owned());
+        stats.flushes = 0;
     }
     Ok(stats)
 }

@@ -14,6 +14,7 @@ use super::plain::{Connection, connection};
 use crate::selection;
 use crate::server::Server;
 use crate::spool::Spool;
+use crate::stats::ServerStats;
 use crate::tls::Tls;
 
 /// The read timeout while a server lists its keys. It is generous, because the server serves clients at the
@@ -287,11 +288,8 @@ pub fn listed_key(line: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the number of items on a server, from its `curr_items` statistic.
 pub async fn items(server: &Server, tls: &Tls) -> io::Result<u64> {
-    let stats = open(server, tls).await?.stats().await?;
-    Ok(stats
-        .get("curr_items")
-        .and_then(|count| count.parse().ok())
-        .unwrap_or(0))
+    let stats = ServerStats::ask(&mut open(server, tls).await?).await?;
+    Ok(stats.items.unwrap_or(0))
 }
 
 #[cfg(test)]

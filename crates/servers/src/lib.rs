@@ -46,6 +46,8 @@ mod own_window;
 pub mod plain;
 mod spool;
 
+mod stats;
+
 mod figures;
 pub mod selection;
 mod unsent;
@@ -60,6 +62,7 @@ pub mod internal {
     pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
     pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
     pub use crate::reply_times::ReplyTimes;
+    pub use crate::stats::{Evictions, ServerStats};
     pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
 
     /// The machine's own addresses.
@@ -74,10 +77,7 @@ pub mod internal {
 
     /// What a server's statistics mean.
     pub mod figures {
-        pub use crate::figures::{
-            EVICTIONS, FLUSH_DISABLED, IDLE_EVICTION_SECONDS, bytes_in_slabs, has_refused_flushes,
-            stats_without_refused_flushes,
-        };
+        pub use crate::figures::{bytes_in_slabs, has_refused_flushes, stats_without_refused_flushes};
     }
 
     /// The window of the router's own work.

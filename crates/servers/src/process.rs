@@ -29,7 +29,7 @@ pub struct Process {
 
 impl Process {
     /// The statistics that [`Self::of`] reads.
-    pub const NAMES: [&str; 7] = [
+    const NAMES: [&str; 7] = [
         "pid",
         "uptime",
         "time",
@@ -41,15 +41,30 @@ impl Process {
 
     /// `stat` returns the value with a name.
     pub fn of<'s>(stat: impl Fn(&str) -> Option<&'s String>) -> Self {
-        let number = |name| stat(name)?.parse::<u64>().ok();
-        Self {
-            pid: number("pid"),
-            uptime_seconds: number("uptime"),
-            time: number("time"),
-            contents_id: stat("contents_id").cloned(),
-            generation: number("contents_generation"),
-            is_restored: number("contents_restored") == Some(1),
-            is_memcached: stat("libevent").is_some() && stat("contents_id").is_none(),
+        let mut process = Self::default();
+        for name in Self::NAMES {
+            if let Some(value) = stat(name) {
+                process.read_line(name, value);
+            }
+        }
+        process
+    }
+
+    /// Reads one name and its value. The order of the lines does not matter.
+    pub(crate) fn read_line(&mut self, name: &str, value: &str) {
+        let number = || value.parse::<u64>().ok();
+        match name {
+            "pid" => self.pid = number(),
+            "uptime" => self.uptime_seconds = number(),
+            "time" => self.time = number(),
+            "contents_id" => {
+                self.contents_id = Some(value.to_owned());
+                self.is_memcached = false;
+            }
+            "contents_generation" => self.generation = number(),
+            "contents_restored" => self.is_restored = number() == Some(1),
+            "libevent" => self.is_memcached = self.contents_id.is_none(),
+            _ => {}
         }
     }
 

@@ -7,6 +7,7 @@ use cluster::selection::Selection;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 use crate::plain::Connection;
+use crate::stats::ServerStats;
 
 /// The bytes of a selection in one command. Encoded, they fit the longest command line.
 const PIECE_BYTES: usize = 640;
@@ -25,10 +26,17 @@ pub struct Forgotten {
 impl Forgotten {
     /// Reads a server's `stats`. Returns `None` if the server does not take selections.
     pub fn of(stats: &HashMap<String, String>) -> Option<Self> {
-        let number = |name: &str| stats.get(name)?.parse().ok();
-        Some(Self {
-            order: number("hearth_forget_done")?,
-            items: number("hearth_forgotten_items")?,
+        ServerStats::of(stats).forgotten()
+    }
+}
+
+impl ServerStats {
+    /// Returns `None` if the server does not take selections.
+    #[must_use]
+    pub fn forgotten(&self) -> Option<Forgotten> {
+        Some(Forgotten {
+            order: self.last_forget_order?,
+            items: self.forgotten_items?,
         })
     }
 }

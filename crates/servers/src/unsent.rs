@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::plain::Connection;
+use crate::stats::ServerStats;
 
 /// The pauses between the looks at a server's connections, in milliseconds. After the last one, the wait fails.
 const PAUSES_MS: [u64; 12] = [5, 10, 20, 40, 80, 150, 300, 500, 1000, 1000, 1000, 1000];
@@ -35,12 +36,9 @@ pub async fn wait_for_maintainer(connection: &mut Connection) -> io::Result<()> 
     let mut begun = 0;
     let mut last = None;
     for _ in 0..MAINTAINER_LOOKS_MAX {
-        let stats = connection.stats().await?;
+        let stats = ServerStats::ask(connection).await?;
         // A memcached without the thread hides no item.
-        let Some(rounds) = stats
-            .get("lru_maintainer_juggles")
-            .and_then(|count| count.parse::<u64>().ok())
-        else {
+        let Some(rounds) = stats.maintainer_rounds else {
             return Ok(());
         };
         // `stats reset` sets the count back.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use admin_api::topology::Topology;
+use servers::internal::ServerStats;
 use service::admin::Token;
 
 use super::refuse;
@@ -132,7 +133,9 @@ async fn greet(address: SocketAddr, written: &str, access: &Access) -> io::Resul
 /// A process may hold servers too, as the playground does.
 async fn is_router(address: SocketAddr, written: &str, access: &Access) -> bool {
     let stats = async { access.to(address, written).connect(TIMEOUT).await?.stats().await };
-    stats.await.is_ok_and(|stats| stats.contains_key("num_servers"))
+    stats
+        .await
+        .is_ok_and(|stats| ServerStats::of(stats).counts_servers)
 }
 
 async fn is_admin(address: &str, token: Option<&Token>) -> bool {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use servers::internal::ServerStats;
 use tokio::time::MissedTickBehavior;
 
 use crate::access::{Connection, Endpoint};
@@ -74,15 +75,12 @@ pub(super) async fn sample_all(
     }
 }
 
-async fn stats(
-    endpoint: &Endpoint,
-    clients: &mut HashMap<SocketAddr, Connection>,
-) -> Option<HashMap<String, String>> {
+async fn stats(endpoint: &Endpoint, clients: &mut HashMap<SocketAddr, Connection>) -> Option<ServerStats> {
     let mut client = match clients.remove(&endpoint.address) {
         Some(client) => client,
         None => endpoint.connect(cluster::TIMEOUT).await.ok()?,
     };
-    let stats = client.stats().await.ok()?;
+    let stats = ServerStats::of(client.stats().await.ok()?);
     clients.insert(endpoint.address, client);
     Some(stats)
 }
@@ -113,20 +111,16 @@ impl Watch {
         self.have_history = true;
     }
 
-    fn record(&mut self, subject: &Subject, stats: Option<&HashMap<String, String>>, t: f64) {
+    fn record(&mut self, subject: &Subject, stats: Option<&ServerStats>, t: f64) {
         let cpu_nanos = subject.pid.and_then(procfs::cpu_nanos);
         let rss_bytes = subject.pid.and_then(procfs::rss_bytes);
         let up = stats.is_some() || (subject.address.is_none() && rss_bytes.is_some());
-        let number = |name: &str| {
-            stats
-                .and_then(|stats| stats.get(name))
-                .and_then(|text| text.parse::<u64>().ok())
-                .unwrap_or_default()
-        };
+        let no_stats = ServerStats::default();
+        let stats = stats.unwrap_or(&no_stats);
         let now = Counters {
-            gets: number("cmd_get"),
-            hits: number("get_hits"),
-            evictions: number("evictions"),
+            gets: stats.gets,
+            hits: stats.hits,
+            evictions: stats.evictions.from_lru.unwrap_or(0),
             cpu_nanos,
         };
         let first = if self.have_history {
@@ -145,8 +139,8 @@ impl Watch {
             gets: since(now.gets, last.gets),
             hits: since(now.hits, last.hits),
             evictions: since(now.evictions, last.evictions),
-            items: number("curr_items"),
-            bytes: number("bytes"),
+            items: stats.items.unwrap_or(0),
+            bytes: stats.item_bytes.unwrap_or(0),
             rss_bytes,
             cpu_seconds,
         });

@@ -9,10 +9,8 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::internal::figures::{
-    EVICTIONS, IDLE_EVICTION_SECONDS, bytes_in_slabs, stats_without_refused_flushes,
-};
-use servers::internal::{Process, refuses_key_lists};
+use servers::internal::figures::{bytes_in_slabs, stats_without_refused_flushes};
+use servers::internal::{ServerStats, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::{clock, proxy};
@@ -52,41 +50,36 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         // Some proxies refuse `stats`. So does a server that refuses all commands, and a get shows which one it is.
         Err(_) => timeout(TIMEOUT, proxy::kind(server, tls))
             .await?
-            .map(|_| Default::default())?,
+            .map(|_| ServerStats::default())?,
         Ok(stats) => stats,
     };
-    let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u64>().ok());
-    let has_extstore =
-        Process::of(|name| stats.get(name)).is_memcached && stats.contains_key("extstore_limit_maxbytes");
-    let item_bytes = match has_extstore {
+    let item_bytes = match stats.is_memcached_with_disk() {
         true => Some(bytes_in_slabs(&mut connection).await?),
-        false => number("bytes"),
+        false => stats.item_bytes,
     };
-    let memory = item_bytes.zip(number("limit_maxbytes").filter(|limit| *limit > 0));
-    let on_disk = |name| number(name).unwrap_or(0);
+    let memory = match item_bytes {
+        Some(bytes) if stats.limit_bytes > 0 => Some((bytes, stats.limit_bytes)),
+        _ => None,
+    };
     Ok(Contents {
         memory,
         room: memory.map(|(used, limit)| {
             (
-                used + on_disk("extstore_bytes_used"),
-                limit + on_disk("extstore_limit_maxbytes"),
+                used + stats.disk_used_bytes.unwrap_or(0),
+                limit + stats.disk_limit_bytes.unwrap_or(0),
             )
         }),
-        used_bytes: number("total_malloced").or(item_bytes),
-        shortage: (stats.get("hearth_memory_shortage"))
-            .and_then(|cause| serde_json::from_value(cause.as_str().into()).ok()),
-        items: number("curr_items").unwrap_or(0),
-        evictions: EVICTIONS
-            .into_iter()
-            .filter_map(number)
-            .reduce(u64::saturating_add),
-        idle_eviction_seconds: number(IDLE_EVICTION_SECONDS),
-        dashboard: (stats
-            .get("hearth_admin_address")
-            .and_then(|admin| admin.parse().ok()))
-        .and_then(|admin| dashboard(admin, server)),
-        run: Run::of(|name| stats.get(name)),
-        release: memory.map(|_| release(|name| stats.get(name).map(String::as_str))),
+        used_bytes: stats.allocated_bytes.or(item_bytes),
+        shortage: stats
+            .memory_shortage
+            .as_deref()
+            .and_then(|cause| serde_json::from_value(cause.into()).ok()),
+        items: stats.items.unwrap_or(0),
+        evictions: stats.evictions.total(),
+        idle_eviction_seconds: stats.idle_eviction_seconds,
+        dashboard: stats.admin_address.and_then(|admin| dashboard(admin, server)),
+        run: Run::from(&stats),
+        release: memory.map(|_| release(&stats)),
     })
 }
 
@@ -103,14 +96,14 @@ fn dashboard(admin: SocketAddr, server: &Server) -> Option<SocketAddr> {
 }
 
 /// The program and its version, from the reply to `stats`. A `cache-node` gives memcached's number as its `version`.
-fn release<'s>(stat: impl Fn(&str) -> Option<&'s str>) -> (String, Option<String>) {
-    let (program, version) = match (stat("hearth_version"), stat("hearth_ghost_hits")) {
+fn release(stats: &ServerStats) -> (String, Option<String>) {
+    let (program, version) = match stats.hearth_version.as_deref() {
         // A router reports the memory of its servers, and memcached's number too.
-        _ if stat("proxy_reqs_waiting").is_some() => ("proxy", None),
-        (Some(version), _) => ("cache-node", Some(version)),
+        _ if stats.counts_proxy_requests => ("proxy", None),
+        Some(version) => ("cache-node", Some(version)),
         // Only the first release lacks the line.
-        (None, Some(_)) => ("cache-node", Some("0.1.0")),
-        (None, None) => ("memcached", stat("version")),
+        None if stats.counts_ghost_hits => ("cache-node", Some("0.1.0")),
+        None => ("memcached", stats.version.as_deref()),
     };
     (program.to_owned(), version.map(str::to_owned))
 }
@@ -184,8 +177,8 @@ mod tests {
             (2, "cache-node 0.1.0"),
             (3, "cache-node 3.0.0+ab"),
         ] {
-            let stat = |name: &str| all[..lines].iter().find(|line| line.0 == name).map(|line| line.1);
-            let (program, version) = super::release(stat);
+            let stats = super::ServerStats::of(all.into_iter().take(lines));
+            let (program, version) = super::release(&stats);
             assert_eq!(format!("{program} {}", version.unwrap()), expected);
         }
     }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use control::Outcome;
 use coordination::contents::Run;
+use invalidation::internal::{has_met_elsewhere, has_saved_items, origin};
 use invalidation::{Origin, Pace, Rings, SweepOrder, Swept};
 use servers::clock;
+use servers::internal::ServerStats;
 use servers::internal::figures::stats_without_refused_flushes;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
@@ -21,7 +23,7 @@ use tracing::info;
 use super::clean_ups::StaleKeys;
 use super::copy_keys::holds_placeholders;
 use super::machines::{Candidate, Comparison, Past};
-use super::same_server::{PROBE_MIN, Stats, expect_no_member, stats_of};
+use super::same_server::{PROBE_MIN, expect_no_member, stats_of};
 use crate::server_lists::other_routers;
 use crate::shared::{Shared, Uncleaned};
 
@@ -59,21 +61,16 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     if shared.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }
-    let stats = open(server, tls).await?.stats().await?;
-    let number = |name: &str| stats.get(name).and_then(|number| number.parse::<u64>().ok());
-    let are_saved = number("contents_restored") == Some(1);
-    if are_saved
-        && shared
-            .invalidations
-            .has_saved_items(&Stats::from_iter(stats.clone()))
-    {
+    let stats = ServerStats::ask(&mut open(server, tls).await?).await?;
+    let are_saved = stats.process.is_restored;
+    if are_saved && has_saved_items(&shared.invalidations, &stats) {
         // These items are the cluster's own, so emptying the server needs no operator. It has missed writes.
         return Ok(Outcome::Items { count: 0, are_saved });
     }
-    if let Err(why) = expect_new(shared, server, &Stats::from_iter(stats.clone())).await {
+    if let Err(why) = expect_new(shared, server, &stats).await {
         return Ok(Outcome::Refused(why));
     }
-    let mut count = number("curr_items").unwrap_or(0);
+    let mut count = stats.items.unwrap_or(0);
     if (1..=ROUTERS_ITEMS_MAX).contains(&count) {
         match has_items_of_clients(server, tls).await {
             Ok(false) => count = 0,
@@ -88,11 +85,11 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
 }
 
 /// Fails if `server` is not in use, and its `stats` are those of a server in use that has another address.
-async fn expect_new(shared: &Shared, server: &Server, stats: &Stats) -> Result<(), String> {
+async fn expect_new(shared: &Shared, server: &Server, stats: &ServerStats) -> Result<(), String> {
     let config = shared.config.load_full();
     let members = Vec::from_iter(config.servers().map(|(_, member)| Arc::clone(member)));
     let is_used = members.iter().any(|member| member.address == server.address);
-    match is_used || !shared.invalidations.has_met_elsewhere(&server.address, stats) {
+    match is_used || !has_met_elsewhere(&shared.invalidations, &server.address, stats) {
         true => Ok(()),
         false => expect_no_member(shared, server, &members).await,
     }
@@ -118,32 +115,30 @@ pub(super) async fn compare_machines(
             .map(|(_, other)| other)
             .filter(|other| other.address != server.address)
     };
-    let is_young = |stats: &Stats| number(stats, "uptime") < REUSED_WITHIN.as_secs();
+    let is_young = |stats: &ServerStats| stats.process.uptime_seconds.unwrap_or(0) < REUSED_WITHIN.as_secs();
     let old = old.filter(|stats| !(past.is_old_taken && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
-    let was_another = |stats: &Stats| shared.invalidations.has_met_elsewhere(&server.address, stats);
+    let was_another = |stats: &ServerStats| has_met_elsewhere(&shared.invalidations, &server.address, stats);
     let was_left = past.was_left || is_taken || new.as_ref().is_some_and(was_another);
-    let is_like_old = |stats: &Stats| {
-        let run = |stats: &Stats| Run::of(|name| stats.get(name));
-        old.as_ref().is_some_and(|old| run(old).is_same(&run(stats)))
+    let is_like_old = |stats: &ServerStats| {
+        old.as_ref()
+            .is_some_and(|old| Run::from(old).is_same(&Run::from(stats)))
     };
     // Two memcached in containers can have the same process id and start time.
-    let has_id = |stats: &Stats| stats.contains_key("contents_id");
+    let has_id = |stats: &ServerStats| stats.process.contents_id.is_some();
     // If the new server already ran while the old one still answered, it is not the old one after a restart. Its items
     // may then belong to another application.
-    let ran_beside_old = |stats: &Stats| {
-        let uptime = Duration::from_secs(number(stats, "uptime"));
+    let ran_beside_old = |stats: &ServerStats| {
+        let uptime = Duration::from_secs(stats.process.uptime_seconds.unwrap_or(0));
         past.answered_within
             .is_some_and(|ago| uptime > ago + UPTIME_ERROR)
     };
     let new = match new {
         None => Candidate::Silent,
-        Some(stats) if !stats.contains_key("curr_items") || has_id(&stats) && is_like_old(&stats) => {
-            Candidate::Alike
-        }
+        Some(stats) if !stats.counts_items || has_id(&stats) && is_like_old(&stats) => Candidate::Alike,
         Some(_) if is_taken && old.is_some() => Candidate::Foreign,
         Some(stats) if !has_items(shared, &candidate, &stats).await => Candidate::Empty,
-        Some(stats) => match shared.invalidations.origin(&server.address, &stats) {
+        Some(stats) => match origin(&shared.invalidations, &server.address, &stats) {
             Origin::Met if was_left && !has_id(&stats) => Candidate::Left,
             Origin::New if was_left && !has_id(&stats) && old.is_none() => Candidate::Left,
             Origin::Met if !is_like_old(&stats) => Candidate::Own,
@@ -157,18 +152,11 @@ pub(super) async fn compare_machines(
     }
 }
 
-fn number(stats: &Stats, name: &str) -> u64 {
-    stats
-        .get(name)
-        .and_then(|number| number.parse().ok())
-        .unwrap_or(0)
-}
-
-async fn has_items(shared: &Shared, server: &Server, stats: &Stats) -> bool {
-    match number(stats, "curr_items") {
+async fn has_items(shared: &Shared, server: &Server, stats: &ServerStats) -> bool {
+    match stats.items.unwrap_or(0) {
         0 => false,
         // memcached counts flushed items until it has reclaimed them, but does not list them.
-        count if count <= ROUTERS_ITEMS_MAX || number(stats, "cmd_flush") > 0 => {
+        count if count <= ROUTERS_ITEMS_MAX || stats.flushes > 0 => {
             has_items_of_clients(server, &shared.settings.tls)
                 .await
                 .unwrap_or(true)
@@ -215,7 +203,7 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
         }
         loop {
             let stats = stats_without_refused_flushes(&mut connection).await?;
-            let run = Run::of(|name| stats.get(name));
+            let run = Run::from(&stats);
             if !matches!(&last, Some(Outcome::Runs(known)) if known.is_same(&run)) {
                 return io::Result::Ok(Outcome::Runs(run));
             }

@@ -1,6 +1,5 @@
 //! Finds out whether two addresses lead to one running server.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -8,6 +7,7 @@ use std::time::Duration;
 
 use coordination::contents::Run;
 use futures_util::future::join_all;
+use servers::internal::ServerStats;
 use servers::plain::connection;
 use servers::server::Server;
 use tracing::warn;
@@ -19,26 +19,23 @@ pub(super) const PROBE_MIN: Duration = Duration::from_secs(1);
 /// Begins the key of the item that proves two addresses to be one server. Clients cannot use such a key.
 const PROOF: &str = "hearth.notices.same.";
 
-pub(super) type Stats = BTreeMap<String, String>;
-
 /// `None` if the server does not answer. The result is empty if it has no `stats`, as some proxies.
-pub(super) async fn stats_of(shared: &Shared, server: &Server) -> Option<Stats> {
+pub(super) async fn stats_of(shared: &Shared, server: &Server) -> Option<ServerStats> {
     let timeout = server.server_timeout.max(PROBE_MIN);
     let mut connection = connection(server, &shared.settings.tls, timeout).await.ok()?;
-    match connection.stats().await {
-        Ok(stats) => Some(stats.into_iter().collect()),
-        Err(error) => (error.kind() != io::ErrorKind::TimedOut).then(Stats::new),
+    match ServerStats::ask(&mut connection).await {
+        Ok(stats) => Some(stats),
+        Err(error) => (error.kind() != io::ErrorKind::TimedOut).then(ServerStats::default),
     }
 }
 
-fn is_cache(stats: &Stats) -> bool {
-    stats.contains_key("contents_id") || stats.contains_key("libevent")
+const fn is_cache(stats: &ServerStats) -> bool {
+    stats.process.contents_id.is_some() || stats.process.is_memcached
 }
 
 /// Whether the cache `own` also answers as `other`. Two servers in containers can have equal `stats`, so an item that is
 /// stored in `own` decides.
-async fn are_one(shared: &Shared, own: (&Server, &Stats), other: (&Server, &Stats)) -> bool {
-    let run = |stats: &Stats| Run::of(|name| stats.get(name));
+async fn are_one(shared: &Shared, own: (&Server, &ServerStats), other: (&Server, &ServerStats)) -> bool {
     let prove = async {
         let tls = &shared.settings.tls;
         let timeout = own.0.server_timeout.max(PROBE_MIN);
@@ -52,7 +49,7 @@ async fn are_one(shared: &Shared, own: (&Server, &Stats), other: (&Server, &Stat
         other.ask_for_lines(delete.as_bytes()).await?;
         io::Result::Ok(other.line().await? == b"DELETED"[..])
     };
-    run(own.1).is_same(&run(other.1)) && prove.await.unwrap_or(false)
+    Run::from(own.1).is_same(&Run::from(other.1)) && prove.await.unwrap_or(false)
 }
 
 /// Fails if `new` is one of the `members` at another IP address. It would be emptied as a stranger.

@@ -3,11 +3,10 @@
 //! A `cache-node` reports a contents id and a generation. For memcached, the process id and the start time
 //! stand in. An item count proves nothing: a node with flash reports none right after its start.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use servers::internal::{Process, is_same_start};
+use servers::internal::{ServerStats, is_same_start};
 
 /// Which program a server runs, as far as its `stats` show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +21,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) fn of(stats: &Stats) -> Self {
-        match (stats.contains_key("contents_id"), stats.contains_key("libevent")) {
+    pub(crate) const fn of(stats: &ServerStats) -> Self {
+        match (stats.process.contents_id.is_some(), stats.process.is_memcached) {
             (true, _) => Self::Node,
             (false, true) => Self::Memcached,
             (false, false) => Self::Other,
@@ -35,8 +34,6 @@ impl Kind {
         matches!(self, Self::Node | Self::Memcached)
     }
 }
-
-pub(crate) type Stats = BTreeMap<String, String>;
 
 /// A server's process and the origin of its items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,14 +81,13 @@ pub(crate) struct Sighting {
 
 impl Sighting {
     /// Reads a server's identity from its `stats`. `run` is the id in its reply to `hearth hello`.
-    pub(crate) fn read(stats: &Stats, run: Option<&str>) -> Option<Self> {
-        let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
-        let process = Process::of(|name| stats.get(name));
+    pub(crate) fn read(stats: &ServerStats, run: Option<&str>) -> Option<Self> {
+        let process = &stats.process;
         let uptime_seconds = process.uptime_seconds?;
         let is_restored = process.is_restored;
         let identity = match Kind::of(stats) {
             Kind::Node => Identity::Node {
-                id: process.contents_id?,
+                id: process.contents_id.clone()?,
                 generation: process.generation?,
                 run: run?.to_owned(),
             },
@@ -101,14 +97,14 @@ impl Sighting {
             },
             Kind::Other | Kind::Silent => return None,
         };
-        let savers = stats.get("contents_savers").or(stats.get("contents_saved_by"));
+        let savers = stats.savers.as_ref().or(stats.saved_by.as_ref());
         Some(Self {
             identity,
             is_restored,
             savers: Vec::from_iter(savers.iter().flat_map(|runs| runs.split(',')).map(str::to_owned)),
             uptime_seconds,
-            age: number("contents_age_ms").map(Duration::from_millis),
-            items: number("curr_items").unwrap_or(0),
+            age: stats.contents_age_ms.map(Duration::from_millis),
+            items: stats.items.unwrap_or(0),
         })
     }
 }

@@ -18,9 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use protocol::internal::stage::STAT_STAGES;
 use servers::clock;
-use servers::internal::authentication;
+use servers::internal::{ServerStats, authentication};
 use servers::plain::{self, Connection};
 use servers::server::Server;
 use tokio::time::timeout;
@@ -28,7 +27,7 @@ use tokio::time::timeout;
 use crate::ledger::Ledger;
 use crate::notices::statement::{ConnectionName, LateWrites, Text};
 use crate::pending::accepted::Acceptance;
-use crate::pending::contents::{Identity, Kind, Sighting, Stats};
+use crate::pending::contents::{Identity, Kind, Sighting};
 use crate::pending::gate::ServerBacklog;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::{LATE_MAX, Link, Unanswered};
@@ -62,7 +61,7 @@ pub struct Greeting {
     asked_at: Instant,
     awaits_hello: bool,
     run: Option<String>,
-    stats: Stats,
+    stats: ServerStats,
     bytes: usize,
 }
 
@@ -92,7 +91,7 @@ impl Greeting {
             (true, None) if line == "ERROR" => {}
             (false, Some(("STAT", stat))) => {
                 let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
-                self.stats.insert(name.to_owned(), value.to_owned());
+                self.stats.read_line(name, value);
             }
             (false, None) if line == "END" => return Ok(true),
             _ => return Err(self.failed(&line)),
@@ -134,7 +133,7 @@ impl Greeting {
         {
             return Err(io::Error::other("its name leads to another machine now"));
         }
-        let has_stages = self.stats.contains_key(STAT_STAGES);
+        let has_stages = self.stats.has_stages;
         connection.gate.has_stages.store(has_stages, Ordering::Relaxed);
         let kind = Kind::of(&self.stats);
         let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
@@ -402,7 +401,7 @@ impl Ledger {
             asked_at: clock::now(),
             awaits_hello: kind == Kind::Node,
             run: None,
-            stats: Stats::new(),
+            stats: ServerStats::default(),
             bytes: 0,
         }
     }
@@ -530,12 +529,12 @@ impl Ledger {
 
 /// Returns `None` if the server rejects `stats`, or closes the connection.
 async fn kind_by_stats(connection: &mut Connection, gate: &ServerBacklog) -> io::Result<Option<Kind>> {
-    let stats = connection.stats().await;
+    let stats = ServerStats::ask(connection).await;
     if let Ok(stats) = &stats {
-        gate.router.set_is_router(stats.contains_key("config_checksum"));
+        gate.router.set_is_router(stats.has_config_checksum);
     }
     match stats {
-        Ok(stats) => Ok(Some(Kind::of(&stats.into_iter().collect()))),
+        Ok(stats) => Ok(Some(Kind::of(&stats))),
         Err(error) if error.kind() == io::ErrorKind::TimedOut || error.to_string().contains("Too many") => {
             Err(error)
         }

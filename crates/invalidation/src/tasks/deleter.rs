@@ -9,6 +9,7 @@ use client::{Reply, ReplyKind};
 use protocol::Request;
 use servers::clock;
 use servers::health::tko;
+use servers::internal::ServerStats;
 use servers::internal::own_window::OwnWindow;
 use servers::key_list::InspectError;
 use servers::plain::Connection;
@@ -466,10 +467,7 @@ impl Deleter {
 
 /// Whether emptying a server loses few items besides those of its pending `deletes`.
 async fn has_few_items(connection: &mut Connection, deletes: u64) -> io::Result<bool> {
-    let stats = connection.stats().await?;
-    let items = stats
-        .get("curr_items")
-        .and_then(|items| items.parse::<u64>().ok());
+    let items = ServerStats::ask(connection).await?.items;
     Ok(items.is_some_and(|items| items <= deletes * ITEMS_FOR_A_DELETE_MAX))
 }
 

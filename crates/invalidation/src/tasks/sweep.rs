@@ -9,7 +9,7 @@ use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::clock;
 use servers::internal::own_window::OwnWindow;
-use servers::internal::{exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
+use servers::internal::{ServerStats, exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
@@ -189,7 +189,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
             return Ok(None);
         }
         let mut connection = (self.connect)().await?;
-        let forgotten = Forgotten::of(&connection.stats().await?);
+        let forgotten = ServerStats::ask(&mut connection).await?.forgotten();
         Ok(forgotten.map(|forgotten| (connection, forgotten)))
     }
 
@@ -208,7 +208,7 @@ impl<Connect: Fn() -> Opening, Opening: Future<Output = io::Result<Connection>>>
         // A change may bring these keys back, and a node that is still removing has room for only some new values.
         let mut pause = REMOVAL_TICK.0;
         loop {
-            match Forgotten::of(&connection.stats().await?) {
+            match ServerStats::ask(&mut connection).await?.forgotten() {
                 Some(now) if now.order < order => sleep(pause).await,
                 now => return Ok(Some(now.map_or(0, |now| now.items.saturating_sub(before.items)))),
             }

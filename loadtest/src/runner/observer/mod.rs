@@ -15,6 +15,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use servers::internal::ServerStats;
 use service::admin::Token;
 use tokio::task::JoinSet;
 
@@ -80,7 +81,7 @@ impl ClusterObserver {
         let timeout = if notes_silence { SILENCE } else { TIMEOUT };
         loop {
             let stats = ask(&endpoint, &mut kept, timeout, async |connection| {
-                connection.stats().await
+                connection.stats().await.map(ServerStats::of)
             })
             .await;
             if let Some(name) = server.as_ref()

@@ -1,15 +1,12 @@
 //! Asks one server for its statistics, and a `cache-node` also for what its sample of keys knows.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
 use std::time::Duration;
 
 use miss_reason::internal::{Finding, KeyHash, Note, Tick};
-use servers::internal::Process;
-use servers::internal::figures::{
-    EVICTIONS, FLUSH_DISABLED, IDLE_EVICTION_SECONDS, bytes_in_slabs, has_refused_flushes,
-};
+use servers::internal::figures::{bytes_in_slabs, has_refused_flushes};
+use servers::internal::{Process, ServerStats};
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
@@ -49,46 +46,35 @@ pub(in crate::admin) struct Figures {
     pub limit_bytes: u64,
 }
 
-/// The lines of `stats` that decide what other lines mean.
-#[derive(Default)]
-struct Caveats {
-    has_extstore: bool,
-    is_flush_disabled: bool,
-    /// memcached's crawler also counts the items that extstore has evicted as expired (`crawler_expired_eval`).
-    crawled: u64,
-}
-
 impl Figures {
-    /// Takes one line of `stats`.
-    fn read(&mut self, name: &str, value: &str, caveats: &mut Caveats) {
-        let number = || value.parse().unwrap_or(0_u64);
-        match name {
-            "hearth_sample_level" => self.sample_level = value.parse().ok(),
-            "hearth_sample_restored" => self.is_sample_restored = true,
-            "cmd_get" => self.gets = number(),
-            "get_misses" => self.misses = number(),
-            "cmd_set" => self.stores = number(),
-            "delete_hits" => self.deletes = number(),
-            "cmd_flush" => self.flushes = number(),
-            "get_expired" | "reclaimed" => self.expirations = self.expirations.saturating_add(number()),
-            "expired_unfetched" | "crawler_reclaimed" => {
-                caveats.crawled = caveats.crawled.saturating_add(number())
-            }
-            "extstore_limit_maxbytes" => caveats.has_extstore = true,
-            FLUSH_DISABLED => caveats.is_flush_disabled = true,
-            "curr_items" => self.items = number(),
-            IDLE_EVICTION_SECONDS => self.idle_eviction_seconds = value.parse().ok(),
-            protocol::internal::stage::STAT_OVERDUE => self.has_overdue_stages = number() > 0,
-            "hearth_first_hits" => self.lists_first_hits = true,
-            "bytes" => {
-                self.item_bytes = number();
-                self.used_bytes = self.used_bytes.max(number());
-            }
-            // A `cache-node` also reports the memory that its own page shows, with the index and free room in segments.
-            "total_malloced" => self.used_bytes = self.used_bytes.max(number()),
-            "limit_maxbytes" => self.limit_bytes = number(),
-            _ if EVICTIONS.contains(&name) => self.evictions = self.evictions.saturating_add(number()),
-            _ => {}
+    fn of(stats: &ServerStats) -> Self {
+        let item_bytes = stats.item_bytes.unwrap_or(0);
+        let mut expirations = stats.expired_gets.saturating_add(stats.reclaimed);
+        // With extstore, the crawler's counters include evicted items.
+        if !stats.is_memcached_with_disk() {
+            expirations = expirations
+                .saturating_add(stats.expired_unfetched)
+                .saturating_add(stats.crawler_reclaimed);
+        }
+        Self {
+            process: stats.process.clone(),
+            sample_level: stats.sample_level,
+            is_sample_restored: stats.is_sample_restored,
+            gets: stats.gets,
+            misses: stats.misses,
+            stores: stats.stores,
+            deletes: stats.delete_hits,
+            flushes: stats.flushes,
+            evictions: stats.evictions.total().unwrap_or(0),
+            idle_eviction_seconds: stats.idle_eviction_seconds,
+            lists_first_hits: stats.lists_first_hits,
+            has_overdue_stages: stats.overdue_stages > 0,
+            expirations,
+            items: stats.items.unwrap_or(0),
+            item_bytes,
+            // A `cache-node` also reports the memory that its own page shows.
+            used_bytes: item_bytes.max(stats.allocated_bytes.unwrap_or(0)),
+            limit_bytes: stats.limit_bytes,
         }
     }
 
@@ -156,26 +142,16 @@ impl Line {
     }
 
     pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
-        let mut figures = Figures::default();
-        let mut of_process = BTreeMap::new();
-        let mut caveats = Caveats::default();
+        let mut stats = ServerStats::default();
         self.connection.ask_for_lines(b"stats\r\n").await?;
-        self.reply(
-            |name, value| match Process::NAMES.iter().find(|known| **known == name) {
-                Some(name) => drop(of_process.insert(*name, value.to_owned())),
-                None => figures.read(name, value, &mut caveats),
-            },
-        )
-        .await?;
-        figures.process = Process::of(|name| of_process.get(name));
-        let is_memcached = figures.process.is_memcached;
-        match is_memcached && caveats.has_extstore {
-            true => figures.used_bytes = bytes_in_slabs(&mut self.connection).await?,
-            false => figures.expirations = figures.expirations.saturating_add(caveats.crawled),
+        self.reply(|name, value| stats.read_line(name, value)).await?;
+        let mut figures = Figures::of(&stats);
+        if stats.is_memcached_with_disk() {
+            figures.used_bytes = bytes_in_slabs(&mut self.connection).await?;
         }
         if figures.flushes > 0 && !self.has_flushed {
-            let are_refused =
-                caveats.is_flush_disabled || is_memcached && has_refused_flushes(&mut self.connection).await;
+            let are_refused = stats.is_flush_disabled
+                || stats.process.is_memcached && has_refused_flushes(&mut self.connection).await;
             match are_refused {
                 true => figures.flushes = 0,
                 false => self.has_flushed = true,

@@ -18,6 +18,7 @@ use axum::response::Response;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use servers::clock;
+use servers::internal::ServerStats;
 use servers::plain::connection;
 use servers::server::Server;
 use service::admin::pages;
@@ -42,7 +43,7 @@ const FULL: f64 = 0.9;
 
 /// What a server has answered.
 struct Visited {
-    stats: HashMap<String, String>,
+    stats: ServerStats,
     answer: Answer,
 }
 
@@ -50,23 +51,35 @@ impl Visited {
     async fn at(shared: &Shared, server: &Server) -> Result<Self, String> {
         let visit = async {
             let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await?;
-            let stats = connection.stats().await?;
-            let answer = match stats.contains_key("hearth_version") {
+            let stats = ServerStats::ask(&mut connection).await?;
+            let answer = match stats.hearth_version.is_some() {
                 true => Answer::read(&connection.stats_of(b"forecast").await?),
                 false => Answer::Unknown,
             };
             Ok::<_, io::Error>(Self { stats, answer })
         };
         match timeout(TIMEOUT, visit).await {
-            Ok(Ok(visited)) if visited.number("limit_maxbytes") > 0 => Ok(visited),
+            Ok(Ok(visited)) if visited.stats.limit_bytes > 0 => Ok(visited),
             Ok(Ok(_)) => Err(format!("{} is a proxy, which reports no memory", server.name)),
             _ => Err(down(server)),
         }
     }
 
-    fn number(&self, name: &str) -> u64 {
-        let number = self.stats.get(name).and_then(|value| value.parse().ok());
-        number.unwrap_or(0)
+    fn items(&self) -> u64 {
+        self.stats.items.unwrap_or(0)
+    }
+
+    fn item_bytes(&self) -> u64 {
+        self.stats.item_bytes.unwrap_or(0)
+    }
+
+    /// The evictions from memory.
+    fn evictions(&self) -> u64 {
+        self.stats.evictions.from_lru.unwrap_or(0)
+    }
+
+    fn uptime_seconds(&self) -> u64 {
+        self.stats.process.uptime_seconds.unwrap_or(0)
     }
 }
 
@@ -147,7 +160,7 @@ impl Evidence {
                 Answer::NotYet => Answer::Estimate(forecast::Estimate::default()),
                 answer => answer.clone(),
             };
-            (server.number("limit_maxbytes"), answer)
+            (server.stats.limit_bytes, answer)
         });
         let mut memory = forecast::of_pool(&Vec::from_iter(answers), Keys::of(view));
         let mut pool = api::Pool::default();
@@ -162,39 +175,38 @@ impl Evidence {
 
     #[expect(clippy::cast_precision_loss, reason = "estimates")]
     async fn describe(&self, admin: &Admin, recorder: &Recorder, view: &PoolView, pool: &mut api::Pool) {
-        let sum = |name| self.servers.iter().map(|server| server.number(name)).sum::<u64>();
-        let limits = self.servers.iter().map(|server| server.number("limit_maxbytes"));
+        let sum = |figure: fn(&Visited) -> u64| self.servers.iter().map(figure).sum::<u64>();
+        let limits = self.servers.iter().map(|server| server.stats.limit_bytes);
         let evictions = self
             .servers
             .iter()
             .zip(&view.pool.servers)
             .map(|(visited, server)| {
-                let number = |name| visited.number(name) as f64;
                 match recorder
                     .memory(&server.name)
                     .map(|memory| memory.evictions_per_second)
                 {
                     Some(rate) if rate > 0.0 => rate,
                     // A full server that has evicted earlier still lacks those replicas.
-                    _ if number("bytes") >= FULL * number("limit_maxbytes") => {
-                        number("evictions") / number("uptime").max(1.0)
+                    _ if visited.item_bytes() as f64 >= FULL * visited.stats.limit_bytes as f64 => {
+                        visited.evictions() as f64 / visited.uptime_seconds().max(1) as f64
                     }
                     _ => 0.0,
                 }
             });
         pool.evictions_per_second = evictions.sum::<f64>() / pool.copies as f64;
         pool.memory_bytes = limits.min().unwrap_or(0);
-        pool.item_bytes = sum("bytes");
+        pool.item_bytes = sum(Visited::item_bytes);
         pool.reads_per_second = self.reads.gets();
         pool.hit_rate = self.reads.hit_rate();
         pool.counted_reads = Some(self.reads.counted);
         pool.busiest = self.reads.busiest();
-        pool.uptime_seconds = self.servers.iter().map(|server| server.number("uptime")).min();
-        let keys_per_item = match pool.copies > 1 && sum("evictions") > 0 {
+        pool.uptime_seconds = self.servers.iter().map(Visited::uptime_seconds).min();
+        let keys_per_item = match pool.copies > 1 && sum(Visited::evictions) > 0 {
             true => keys::per_item(&admin.shared, &view.pool.servers).await,
             false => None,
         };
-        pool.items = (sum("curr_items") as f64 * keys_per_item.unwrap_or(1.0 / pool.copies as f64)).round();
+        pool.items = (sum(Visited::items) as f64 * keys_per_item.unwrap_or(1.0 / pool.copies as f64)).round();
         pool.no_rows = match is_modelled(&admin.shared, view) && view.topology.is_some() {
             true => self.predict(admin, recorder, view, pool).await.err(),
             false => Some("it is no sharded pool of members or with replicas".to_owned()),

@@ -46,15 +46,16 @@ struct Room {
 impl Room {
     #[expect(clippy::cast_precision_loss, reason = "estimates")]
     fn of(server: &Visited) -> Self {
-        let number = |name| server.number(name) as f64;
-        let limit = number("limit_maxbytes");
-        let in_memory = (number("bytes") + f64::from(INDEX_BYTES) * number("curr_items")).min(limit);
+        let stats = &server.stats;
+        let limit = stats.limit_bytes as f64;
+        let in_memory =
+            (server.item_bytes() as f64 + f64::from(INDEX_BYTES) * server.items() as f64).min(limit);
         // A full server shows how much of its memory is lost between the items.
-        let is_full = number("evictions") > 0.0 && number("total_malloced") >= FULL * limit;
+        let is_full = server.evictions() > 0 && stats.allocated_bytes.unwrap_or(0) as f64 >= FULL * limit;
         Self {
-            held_bytes: in_memory + number("extstore_bytes_used"),
+            held_bytes: in_memory + stats.disk_used_bytes.unwrap_or(0) as f64,
             memory_bytes: if is_full { in_memory } else { limit },
-            flash_bytes: number("extstore_limit_maxbytes"),
+            flash_bytes: stats.disk_limit_bytes.unwrap_or(0) as f64,
         }
     }
 }
@@ -75,19 +76,17 @@ pub(super) struct Servers {
 impl Servers {
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
     pub(super) fn new(admin: &Admin, visited: &[Visited], replicas: usize) -> Self {
-        let sum = |name| visited.iter().map(|server| server.number(name)).sum::<u64>();
+        let sum = |figure: fn(&Visited) -> u64| visited.iter().map(figure).sum::<u64>();
+        let disk_evictions = sum(|server| server.stats.evictions.from_disk.unwrap_or(0));
         let mut rooms = Vec::from_iter(visited.iter().map(Room::of));
         rooms.sort_by(|one, other| other.memory_bytes.total_cmp(&one.memory_bytes));
         Self {
             rooms,
             replicas: replicas.max(1),
             has_local_reads: admin.member.is_some(),
-            items: sum("curr_items") as f64,
-            has_evicted: sum("evictions") + sum("extstore_objects_evicted") > 0,
-            limits_bytes: visited
-                .iter()
-                .map(|server| server.number("limit_maxbytes"))
-                .collect(),
+            items: sum(Visited::items) as f64,
+            has_evicted: sum(Visited::evictions) + disk_evictions > 0,
+            limits_bytes: visited.iter().map(|server| server.stats.limit_bytes).collect(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client::Version;
 use invalidation::Ledger;
 use servers::clock;
-use servers::internal::figures::IDLE_EVICTION_SECONDS;
+use servers::internal::ServerStats;
 use servers::internal::own_window::OwnWindow;
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
@@ -67,10 +67,9 @@ struct Disk {
 }
 
 /// The items that a server has given up, if a tenth of its disk is free.
-fn lost_despite_room(stats: &HashMap<String, String>) -> Option<u64> {
-    let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
-    let has_room = number("extstore_bytes_used")? < number("extstore_limit_maxbytes")? / 10 * 9;
-    has_room.then(|| number("evictions").unwrap_or(0) + number("hearth_flash_items_refused").unwrap_or(0))
+fn lost_despite_room(stats: &ServerStats) -> Option<u64> {
+    let has_room = stats.disk_used_bytes? < stats.disk_limit_bytes? / 10 * 9;
+    has_room.then(|| stats.evictions.from_lru.unwrap_or(0) + stats.disk_refusals)
 }
 
 #[derive(Clone, Copy)]
@@ -91,7 +90,8 @@ impl NewOwner {
         let mut connection = ledger.connect(server, epoch).await?;
         let holds_placeholders = holds_placeholders(&mut connection, server).await?;
         let mut disk = None;
-        if holds_placeholders && let Some(lost) = lost_despite_room(&connection.stats().await?) {
+        if holds_placeholders && let Some(lost) = lost_despite_room(&ServerStats::ask(&mut connection).await?)
+        {
             let settings = connection.stats_of(b"settings").await?;
             let item_min_bytes = settings.get("ext_item_size").and_then(|bytes| bytes.parse().ok());
             disk = Some(Disk {
@@ -156,7 +156,7 @@ impl NewOwner {
         let Some(disk) = self.disk.as_mut().filter(|disk| disk.has_got_items) else {
             return Ok(false);
         };
-        let Some(lost) = lost_despite_room(&self.connection.stats().await?) else {
+        let Some(lost) = lost_despite_room(&ServerStats::ask(&mut self.connection).await?) else {
             self.disk = None;
             return Ok(false);
         };
@@ -194,11 +194,9 @@ impl NewOwner {
             })
             .collect();
         if self.evictions.values().any(|evictions| evictions.idle.is_some()) {
-            let stats = self.connection.stats().await?;
-            self.is_node = stats.contains_key("hearth_version");
-            self.idle_eviction_seconds = stats
-                .get(IDLE_EVICTION_SECONDS)
-                .and_then(|seconds| seconds.parse().ok());
+            let stats = ServerStats::ask(&mut self.connection).await?;
+            self.is_node = stats.hearth_version.is_some();
+            self.idle_eviction_seconds = stats.idle_eviction_seconds;
         }
         Ok(())
     }

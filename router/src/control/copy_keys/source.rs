@@ -1,7 +1,7 @@
 //! Goes through the key list of one server, and hands the keys that move to batches.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -13,11 +13,10 @@ use control::Outcome;
 use invalidation::is_routers_item;
 use servers::clock;
 use servers::internal::own_window::OwnWindow;
-use servers::internal::wait_for_read_items;
+use servers::internal::{ServerStats, wait_for_read_items};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
 use servers::plain::Connection;
-use servers::selection::Forgotten;
 use servers::server::Server;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, sleep_until};
@@ -126,12 +125,6 @@ struct List<'h> {
     is_first: bool,
     /// The examined keys that the progress includes. Those of a list that was read ahead count as they are copied.
     counted: u64,
-}
-
-type Stats = HashMap<String, String>;
-
-fn number(stats: &Stats, name: &str) -> Option<u64> {
-    stats.get(name)?.parse().ok()
 }
 
 impl Source {
@@ -313,7 +306,7 @@ impl Source {
             permits = self.allowance.connections.acquire_many(u32::try_from(connections).unwrap_or(1)) => permits,
             () = self.copying.stopped() => return Ok(Pass::default()),
         };
-        let is_exact = stats.contains_key("contents_id");
+        let is_exact = stats.process.contents_id.is_some();
         let mut seen = (!is_exact).then(|| Seen::for_items(self.copying.items()));
         let mut copied = 0;
         let mut lists = 0;
@@ -351,7 +344,7 @@ impl Source {
     }
 
     /// Connects to the server, and notes how many items it has. Returns `None` if it cannot report their TTLs.
-    async fn visit(&self) -> io::Result<Option<(Connection, Stats)>> {
+    async fn visit(&self) -> io::Result<Option<(Connection, ServerStats)>> {
         let mut connection = open(&self.server, &self.shared.settings.tls).await?;
         if !connection
             .version()
@@ -361,10 +354,8 @@ impl Source {
             learn(&self.server, Lack::MetaCommands, true);
             return Ok(None);
         }
-        let stats = connection.stats().await?;
-        self.copying
-            .items
-            .store(number(&stats, "curr_items").unwrap_or(0), Relaxed);
+        let stats = ServerStats::ask(&mut connection).await?;
+        self.copying.items.store(stats.items.unwrap_or(0), Relaxed);
         Ok(Some((connection, stats)))
     }
 
@@ -383,7 +374,7 @@ impl Source {
             });
         };
         // The server's clock may differ from ours.
-        let its_time = number(&stats, "time").unwrap_or_else(|| clock::unix().as_secs());
+        let its_time = stats.process.time.unwrap_or_else(|| clock::unix().as_secs());
         let (list, counted) = tokio::select! {
             biased;
             list = self.list(connection, &stats, moves) => list?,
@@ -399,7 +390,7 @@ impl Source {
         });
         let pass = (0..lanes).map(|_| Box::pin(self.run_lane(&list, moves, lanes)));
         let mut all = Pass {
-            is_short: counted < number(&stats, "curr_items").unwrap_or(0) / 10 * 9,
+            is_short: counted < stats.items.unwrap_or(0) / 10 * 9,
             ..Pass::default()
         };
         for pass in join_all(pass.collect()).await {
@@ -417,10 +408,10 @@ impl Source {
     async fn list(
         &self,
         mut connection: Connection,
-        stats: &Stats,
+        stats: &ServerStats,
         moves: &Moves,
     ) -> Result<(KeyList<Connection>, u64), InspectError> {
-        if Forgotten::of(stats).is_some() {
+        if stats.forgotten().is_some() {
             match KeyList::of(connection, &moves.keys()).await {
                 // The node may be older than this router's hash.
                 Err(InspectError::Refused(_)) => {

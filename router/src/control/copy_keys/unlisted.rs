@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use invalidation::internal::lasting_names;
 use servers::clock;
+use servers::internal::ServerStats;
 use servers::key_list::open;
 use servers::plain::Connection;
 use servers::server::Server;
@@ -39,9 +40,9 @@ pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<boo
 async fn has_only(connection: &mut Connection, names: &[String]) -> io::Result<bool> {
     // These items come and go, so only those count that are there before and after the server's count.
     let before = present(connection, names).await?;
-    let items = connection.stats().await?.remove("curr_items");
+    let items = ServerStats::ask(connection).await?.items;
     let own = present(connection, &before).await?.len();
-    Ok(items.and_then(|items| items.parse().ok()) == Some(own))
+    Ok(items == Some(own as u64))
 }
 
 async fn present(connection: &mut Connection, names: &[String]) -> io::Result<Vec<String>> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use admin_api::misses::Misses;
-use servers::internal::Process;
+use servers::internal::{Process, ServerStats};
 
 use super::reports::{Known, Report};
 use crate::measure::causes::{Clue, Kind, Notice, Observations};
@@ -250,18 +250,17 @@ impl EventLog {
     }
 
     /// Takes the answer to `stats` of the server with this name, or of the router if it is `None`.
-    pub(super) fn stats(&mut self, server: Option<&str>, stats: &Stats, now: f64) {
-        let number = |name: &str| stats.get(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+    pub(super) fn stats(&mut self, server: Option<&str>, stats: &ServerStats, now: f64) {
         let name = server.unwrap_or_default();
         let before = self.counters.remove(name);
-        let evictions = number("evictions");
+        let evictions = stats.evictions.from_lru.unwrap_or(0);
         let has_fallen = |before: &Counters| {
             evictions < before.evictions || (before.has_fallen && evictions == before.evictions)
         };
         let counters = Counters {
             at: now,
-            process: Process::of(|name| stats.get(name)),
-            flushes: number("cmd_flush"),
+            process: stats.process.clone(),
+            flushes: stats.flushes,
             evictions,
             has_fallen: server.is_none() && before.as_ref().is_some_and(has_fallen),
         };

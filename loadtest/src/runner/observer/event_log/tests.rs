@@ -1,6 +1,6 @@
 use serde_json::{from_value, json};
 
-use super::{EventLog, Stats};
+use super::{EventLog, ServerStats, Stats};
 use crate::measure::event::happened;
 
 const ALL: &str = "A client emptied all servers (flush_all)";
@@ -32,8 +32,8 @@ fn after(answers: &[(u32, Answer)]) -> EventLog {
         match answer {
             Flushes(server, count) => {
                 let stats = [("cmd_flush", count), ("uptime", second)];
-                let stats = stats.map(|(name, number)| (name.to_owned(), number.to_string()));
-                event_log.stats(server, &stats.into(), now);
+                let stats = stats.map(|(name, number)| (name, number.to_string()));
+                event_log.stats(server, &ServerStats::of(stats), now);
             }
             Events(events) => {
                 let events = events.iter().map(|(at, text, kind)| {
