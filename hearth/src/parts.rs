@@ -79,9 +79,14 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
         )
         .with("-Y", options.auth_file.as_ref())
         .with("-o", tls);
-    let own = node::Line::read(&words.0)?;
-    let line = node::Line::read(&words.all(&options.server_args).0);
-    let line = line.map_err(|why| format!("--server-args: {why}"))?;
+    // This line comes first, so that its errors are not blamed on `--server-args`.
+    let mut line = node::Line::read(&words.0)?;
+    let has_own_tls = line.config.tls.is_some();
+    let own_persist = line.config.persist.clone();
+    if !options.server_args.is_empty() {
+        let words = words.all(&options.server_args);
+        line = node::Line::read(&words.0).map_err(|why| format!("--server-args: {why}"))?;
+    }
     let config = &line.config;
     let first = line.config.listen.first();
     let fixed = [
@@ -95,15 +100,11 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
             "name a port",
             first.is_some_and(|first| first.address.port() == 0),
         ),
-        (
-            "-Z",
-            "use --tls-ca",
-            config.tls.is_some() != own.config.tls.is_some(),
-        ),
+        ("-Z", "use --tls-ca", config.tls.is_some() != has_own_tls),
         (
             "--persist",
             "give it to `hearth serve` itself",
-            config.persist != own.config.persist,
+            config.persist != own_persist,
         ),
         ("--gossip-seed", "use --join", config.gossip.is_some()),
         (
@@ -131,10 +132,12 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
         .with("--tls-key", options.tls_key.as_ref())
         .with("--tls-ca", options.tls_ca.as_ref())
         .with("--tls-port", options.tls_port.as_ref());
-    let own = proxy::Line::read(&words.0)?;
-    let line = proxy::Line::read(&words.all(&options.router_args).0);
-    let line = line.map_err(|why| format!("--router-args: {why}"))?;
-    let own = own.options();
+    let mut line = proxy::Line::read(&words.0)?;
+    let own = line.options().clone();
+    if !options.router_args.is_empty() {
+        let words = words.all(&options.router_args);
+        line = proxy::Line::read(&words.0).map_err(|why| format!("--router-args: {why}"))?;
+    }
     let all = line.options();
     let itself = "give it to `hearth serve` itself";
     let by_hand =
