@@ -261,7 +261,7 @@ impl<'m> Survey<'m> {
             is_wary && has_had_deletes_within(&member.account, Duration::from_micros(down_for))
         };
         let may_lack_it = |(member, held): &(&Member, Held)| match error {
-            _ if host::without("LastCopyStays") => false,
+            _ if host::without(host::Rule::LastCopyStays) => false,
             _ if is_wary && !looks_dead && matches!(held, Held::Placeholder(_)) => true,
             UpstreamError::Timeout => member.is_filling() || may_need_refill(&member.account),
             _ if looks_dead && !has_lost_items_since(member) => false,
