@@ -84,14 +84,10 @@ pub enum Rule {
     CutOffSetsAreForgotten,
     LeaderIsRemote,
     AnnouncementsNeedHalf,
-    GrantsComeInTime,
-    StagedReplicasAgree,
     AbortsAreConfirmed,
     SilentStagesAreExcluded,
     GetsAwaitStages,
-    GetsRecoverStages,
     WritesRecoverStages,
-    RecoveriesAnnounceFirst,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

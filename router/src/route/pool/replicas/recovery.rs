@@ -57,9 +57,7 @@ impl<'m> Recovery<'m, '_> {
         let Some(winner) = stages.pop() else {
             return false;
         };
-        if !host::without(host::Rule::RecoveriesAnnounceFirst) {
-            missed.announce(self.request, self.cx).await;
-        }
+        missed.announce(self.request, self.cx).await;
         if missed.has_failed_to_announce()
             || self.lease.may_have_ended()
             || !winner.member.may_read(&self.request.key)

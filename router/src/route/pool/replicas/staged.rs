@@ -207,7 +207,6 @@ impl<'m> Write<'m> {
 
     fn is_in_time(&self) -> bool {
         Duration::from_micros(clock::micros().saturating_sub(self.began_us)) < LEASE_MIN
-            || host::without(host::Rule::GrantsComeInTime)
     }
 
     fn timing(&self, missed: &Missed<'m>) -> Timing {

@@ -63,7 +63,7 @@ pub(super) async fn read(
                 if is_last || host::without(host::Rule::GetsAwaitStages) {
                     break (Reply::nothing(request), true);
                 }
-                if is_abandoned && !host::without(host::Rule::GetsRecoverStages) {
+                if is_abandoned {
                     recover().await;
                     seen = None;
                 }

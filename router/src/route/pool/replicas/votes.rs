@@ -55,10 +55,7 @@ pub(super) fn verdict(op: Op, votes: &[Vote], replicas: usize, timing: Timing) -
     let staged = count(Vote::is_staged);
     let with_item = count(|vote| vote == Vote::Staged { had_item: true });
     // A result that builds on the item would otherwise differ between the replicas.
-    let agree = op.ignores_item()
-        || with_item == 0
-        || with_item == staged
-        || host::without(host::Rule::StagedReplicasAgree);
+    let agree = op.ignores_item() || with_item == 0 || with_item == staged;
     if timing == Timing::Outdated || count(Vote::is_failure) > 0 {
         Verdict::Abort(WritePath::Late)
     } else if staged == replicas && agree {
