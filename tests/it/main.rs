@@ -101,6 +101,7 @@ mod spool;
 mod staleness;
 mod stalled_connections;
 mod stalls;
+mod stored_data;
 mod surface;
 mod system_names;
 mod systemd_and_compose;
