@@ -112,6 +112,11 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         "{counted}: {answer}"
     );
     assert!(site.hearth(1, &resize).contains("They evict replicas"));
+    let shrinking = site.hearth(1, "resize --to 2").replace('\n', " ");
+    assert!(
+        shrinking.contains("the forecast for afterwards is"),
+        "{shrinking}"
+    );
     eventually(TIMEOUT, "resize and forecast agree on a restart", || {
         let json = |line| serde_json::from_str::<Value>(&site.hearth(1, line)).expect("JSON");
         let down = json("forecast --json")["rows"][1].take();

@@ -68,7 +68,14 @@ pub(super) fn verdict(calculation: &Calculation<'_>) -> String {
             Some(_) if is_too_much(warm) || args.dashboard.database.is_none() => "Add memory first",
             Some(_) => "Resize warm, and expect fewer hits",
         };
-        return format!("{answer}. Even warm, your database could get {}.", load(warm));
+        let worst = format!("{answer}. Even warm, your database could get {}.", load(warm));
+        return match args.predicted.lasting {
+            Some(settled) => format!(
+                "{worst} That is a limit for the change itself: the forecast for afterwards is {}.",
+                reads((1.0 - settled.hit_rate) * site.reads)
+            ),
+            None => worst,
+        };
     }
     let steps = calculation.cold_steps(&calculation.cold[0].spread);
     let answer = match cold >= warm || steps.is_some_and(|steps| steps.servers == args.from.abs_diff(args.to))
@@ -160,7 +167,7 @@ fn decisions(calculation: &Calculation<'_>) -> Vec<(&'static str, String)> {
             args.dashboard
                 .database
                 .is_none()
-                .then(|| "add --database with the reads a second that it can take".to_owned()),
+                .then(|| "for safe ones, add --database with the reads a second that it can take".to_owned()),
         ),
         ("Memory", if memory.is_full { memory.gain.clone() } else { None }),
         (

@@ -107,7 +107,9 @@ impl<'a> Calculation<'a> {
                 args.dashboard.database,
             ),
         };
-        calculation.memory.take_forecast(args.predicted.lasting);
+        calculation
+            .memory
+            .take_forecast(args.predicted.lasting, site.hit_rate);
         if from != to {
             calculation.add_change(&names);
         }

@@ -133,8 +133,8 @@ impl Memory {
         self.replicas = Some(text);
     }
 
-    /// Replaces the limits of the lasting hit rate by the forecast of a running cluster.
-    pub(super) fn take_forecast(&mut self, lasting: Option<Row>) {
+    /// Replaces the limits of the lasting hit rate by the forecast of a running cluster, which hits at `usual` today.
+    pub(super) fn take_forecast(&mut self, lasting: Option<Row>, usual: f64) {
         let Some(Row {
             hit_rate,
             range: Some(range),
@@ -144,6 +144,9 @@ impl Memory {
             return;
         };
         self.lasting_hit_rate = range;
+        if usual > 0.0 {
+            self.kept = self.kept.max((range[0] / usual).min(1.0));
+        }
         self.gain = Some(format!(
             "Once the cache has settled, about {} of the reads hit ({}).",
             percent(Some(hit_rate)),
