@@ -73,7 +73,7 @@ fn seeds_keep_the_promises() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn ninety_more_seeds_keep_the_promises() {
-    check_seeds(&(USUAL_SEEDS.start..LAST_SEEDS.start));
+    check_seeds(&seeds_or(USUAL_SEEDS.start..LAST_SEEDS.start));
 }
 
 fn check_seeds(range: &Range<u64>) {

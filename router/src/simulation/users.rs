@@ -22,6 +22,8 @@ const COUNTERS: usize = 3;
 pub(super) enum Limit {
     /// A failed delete is carried out later.
     FailedDelete,
+    /// A delete that reaches no replica is saved for later, and gets `NOT_FOUND`. It excuses only that reply.
+    SavedDelete,
     /// A failed set removes the item, unless its member was cut off.
     FailedSet,
     /// A write whose member is paused can overlap the next one.
@@ -59,6 +61,7 @@ pub(super) struct Users {
     pub are_working: Cell<bool>,
     /// Whether gets at the victim may miss, because its outage outlasts their wait.
     pub may_victim_miss: Cell<bool>,
+    pub is_victim_cut_off: Cell<bool>,
     /// Whether the cluster promises nothing in this outage.
     pub lack_majority: Cell<bool>,
     /// The keys of the locks and counters that the victim is writing.
@@ -80,6 +83,7 @@ impl Users {
             victim,
             are_working: Cell::new(true),
             may_victim_miss: Cell::new(false),
+            is_victim_cut_off: Cell::new(false),
             lack_majority: Cell::new(false),
             victims_writes: RefCell::default(),
             sessions: RefCell::default(),
@@ -250,12 +254,16 @@ impl Users {
         } else {
             format!("add {key} 0 0 1\r\nx\r\n")
         };
+        let was_cut_off = client.router == self.victim && self.is_victim_cut_off.get();
         let reply = self.ask(client, &key, request).await;
         let lock = &mut self.locks.borrow_mut()[place];
         match reply.as_str() {
             _ if lock.key != key => {}
             "DELETED" | "NOT_STORED" => {}
             "STORED" if lock.holder.is_none() => lock.holder = Some(number),
+            "NOT_FOUND" if was_cut_off => {
+                *self.excuses.borrow_mut().entry(Limit::SavedDelete).or_default() += 1;
+            }
             "STORED" | "NOT_FOUND" => {
                 let what = format!("has a holder, but router {} says {reply}", client.router);
                 self.harm(Broken::LockGivenTwice, &key, &what);
