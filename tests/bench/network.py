@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO
 
 # From linux/if_tun.h and linux/sched.h.
 TUNSETIFF, IFF_TUN, IFF_NO_PI, CLONE_NEWNET = 0x400454CA, 0x0001, 0x1000, 0x40000000
@@ -38,6 +39,20 @@ def ip(line: str) -> None:
     subprocess.run(["ip", *line.split()], check=True)
 
 
+def _enter(namespace: BinaryIO) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "cannot enter the namespace")
+
+
+def connect_from(machine: str, address: tuple[str, int], timeout_seconds: float) -> socket.socket:
+    with Path("/proc/thread-self/ns/net").open("rb") as own, Path("/run/netns", machine).open("rb") as other:
+        _enter(other)
+        try:
+            return socket.create_connection(address, timeout_seconds)
+        finally:
+            _enter(own)
+
+
 class Machine:
     """All its packets for other machines come out of the file `device`."""
 
@@ -52,11 +67,7 @@ class Machine:
             ip(f"-n {self.name} {line}")
 
     def connect(self, host: str, port: int) -> socket.socket:
-        """A connection from this machine. The calling thread stays in its namespace."""
-        with Path("/run/netns", self.name).open("rb") as namespace:
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), "cannot enter the namespace")
-        wire = socket.create_connection((host, port), 30)
+        wire = connect_from(self.name, (host, port), 30)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return wire
 
