@@ -21,6 +21,18 @@ fn json(site: &Site, at: u8, path: &str) -> Value {
     serde_json::from_str(&scrape::get(admin(site, at), path).1).expect("JSON")
 }
 
+/// Waits until the router of `at` has seen the items of `server`. Only then can it tell what becomes of them.
+fn wait_for_visit(site: &Site, at: u8, server: u8) {
+    let label = format!("server=\"web{server}\"");
+    eventually(TIMEOUT, "the router has read the server's statistics", || {
+        let metrics = scrape::metrics(admin(site, at));
+        match scrape::sum(&metrics, "router_server_items", &[&label]) > 0.0 {
+            true => Ok(()),
+            false => Err(format!("web{at} reports no items for {label}")),
+        }
+    });
+}
+
 /// Ends the readers, also if the test fails.
 struct Ending<'e>(&'e AtomicBool);
 
@@ -208,6 +220,9 @@ fn an_orderly_restart_is_one_calm_event_and_keeps_the_reasons_of_misses() {
     assert_eq!(site.client(2).ask("delete gone"), "DELETED");
     for machine in [2, 3, 4] {
         site.hearth(machine, "wait --safe --within 2m");
+        for at in [2, 3, 4] {
+            wait_for_visit(&site, at, machine);
+        }
         site.stop(&[machine]);
         site.boot(&[(machine, "")]);
     }
@@ -261,11 +276,7 @@ fn no_client_is_blamed_when_a_joining_machine_is_emptied() {
         site.boot(&[(4, ""), (5, "")]);
         site.has_servers("web2=2 web3=3 web4=4 web5=5");
         for at in [2, 4, 5] {
-            eventually(TIMEOUT, "it has asked web3", || {
-                let metrics = scrape::metrics(admin(&site, at));
-                let items = scrape::sum(&metrics, "router_server_items", &["server=\"web3\""]);
-                (items > 0.0).then_some(()).ok_or(String::new())
-            });
+            wait_for_visit(&site, at, 3);
         }
 
         // A router that has seen this flush has also seen the earlier ones.
