@@ -39,14 +39,20 @@ impl Reached {
         self.majority != Majority::NotNeeded
     }
 
-    /// Whether an announcement on the servers that answer has reached each router that may serve. `servers` counts all.
-    pub(crate) fn vouches(&self, servers: usize, now: Instant) -> bool {
+    /// Whether an announcement on the servers that answer has reached each router that may serve. Only polled servers
+    /// store announcements, so the others of a large pool do not count.
+    pub(crate) fn vouches(&self, now: Instant) -> bool {
         let silent = self
             .polled
             .values()
             .filter(|has_answered| !**has_answered)
             .count();
-        !matches!(self.majority, Majority::Needed(until) if 2 * silent > servers && until.is_none_or(|until| until <= now))
+        match self.majority {
+            Majority::Needed(probed_until) => {
+                2 * silent <= self.polled.len() || probed_until.is_some_and(|until| now < until)
+            }
+            Majority::NotNeeded | Majority::Lost => true,
+        }
     }
 
     /// The newest version that is known by way of the coordinator. Stopped members acknowledge nothing, so a member also
@@ -96,6 +102,28 @@ mod tests {
     use std::time::Duration;
 
     use super::{Majority, Reached};
+
+    #[test]
+    fn an_announcement_needs_half_of_the_polled_servers_or_a_recent_probe() {
+        let now = servers::clock::now();
+        for (polled, answering, has_probe, vouches) in [
+            (3, 2, false, true),
+            (3, 1, false, false),
+            (4, 2, false, true),
+            (5, 3, false, true),
+            (5, 2, false, false),
+            (5, 2, true, true),
+        ] {
+            let reached = Reached {
+                majority: Majority::Needed(has_probe.then(|| now + Duration::from_secs(1))),
+                polled: (0..polled)
+                    .map(|number| (format!("s{number}"), number < answering))
+                    .collect(),
+                ..Reached::default()
+            };
+            assert_eq!(reached.vouches(now), vouches, "{answering} of {polled}");
+        }
+    }
 
     #[test]
     fn a_member_reads_for_one_lease_after_half_of_the_servers_have_answered() {

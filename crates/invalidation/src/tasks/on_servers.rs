@@ -276,7 +276,7 @@ impl Poller {
         }
         state.refuse_if_cut_off();
         state.check_lease(now);
-        if (state.standing.as_ref()).is_some_and(|standing| standing.reached.vouches(in_use, now)) {
+        if (state.standing.as_ref()).is_some_and(|standing| standing.reached.vouches(now)) {
             exchange.polled(&mut state, &verdict);
         }
         drop(state);
