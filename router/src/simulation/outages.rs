@@ -81,6 +81,32 @@ fn forty_more_seeds_of_outages_keep_the_promises() {
     check_seeds(seeds_or(1..41));
 }
 
+/// What the plan of `seed` breaks with each of many timings, apart from bounds.
+fn broken_promises(seed: u64) -> Vec<String> {
+    let broken = side_by_side(seed..seed + 20, |timing| {
+        let plan = OutagePlan {
+            seed: timing,
+            ..OutagePlan::draw(seed)
+        };
+        let mut broken = run(&plan, None, false).0.broken;
+        broken.retain(|finding, _| !finding.is_bound());
+        broken.into_values()
+    });
+    broken.into_iter().flatten().collect()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn the_last_members_of_a_large_pool_confirm_no_write_that_only_they_know_of() {
+    assert_eq!(broken_promises(14_000_270), [""; 0]);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_counter_outlasts_a_reset_of_all_connections_of_the_member_that_writes_it() {
+    assert_eq!(broken_promises(14_000_037), [""; 0]);
+}
+
 #[test]
 #[ignore = "slow without optimisation"]
 fn the_plan_of_each_rule_for_outages_fails_without_it() {

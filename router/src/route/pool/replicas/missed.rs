@@ -74,12 +74,17 @@ impl<'m> Missed<'m> {
             self.members.push(member);
         }
         if let Reply::Failed { error, .. } = failure
-            && (may_be_stall(error) || self.owners.are_members && may_be_partition(error))
+            && (may_be_stall(error) || self.may_be_cut_off(error))
             && self.slow.is_none_or(|(_, known)| known == UpstreamError::Tko)
         {
             self.slow = Some((member, error));
         }
         self.failure.get_or_insert(failure);
+    }
+
+    /// Whether the error can come from a member's own network, and says nothing about the server.
+    pub(super) const fn may_be_cut_off(&self, error: UpstreamError) -> bool {
+        self.owners.are_members && may_be_partition(error)
     }
 
     pub(super) fn members(&self) -> &[&'m Member] {

@@ -124,10 +124,8 @@ pub(super) async fn confirm<'m>(
     };
     let members = Vec::from_iter(placed.iter().map(|placed| placed.member));
     for (reply, member) in ask_all(&members, &read, cx).into_iter().zip(members) {
-        if let failed @ Reply::Failed {
-            error: UpstreamError::Timeout | UpstreamError::Tko,
-            ..
-        } = reply.await
+        if let failed @ Reply::Failed { error, .. } = reply.await
+            && (matches!(error, UpstreamError::Timeout | UpstreamError::Tko) || missed.may_be_cut_off(error))
         {
             missed.add(member, failed);
             placed.retain(|placed| !placed.member.is(member));

@@ -658,8 +658,12 @@ impl<'m> Write<'m, '_> {
         };
         match after {
             Ok((held, value)) if !held.is_absent() => self.note_result(run, &forms, replies, (held, value)),
-            Err(failure) if self.only_counts(first) && leader.may_return(&failure, cx) => {
-                // The leader gives up its replica only for a follower that can still take the result.
+            Err(failure)
+                if self.only_counts(first)
+                    && (self.owners.are_members || leader.may_return(&failure, cx)) =>
+            {
+                // The leader gives up its replica only for a follower that can still take the result. A member whose
+                // leader refuses connections may be the one that is cut off.
                 placeholders::confirm(&mut self.placed, first, &mut self.missed, cx).await;
                 self.note_loss(run, replies, Some(failure));
             }
