@@ -158,6 +158,13 @@ pub mod internal {
     pub fn has_read_lease(ledger: &crate::Ledger, server: &crate::ServerBacklog) -> bool {
         server.has_read_lease() && !ledger.check_lease().is_zero()
     }
+
+    /// Whether a known pending delete or timed-out write affects `key` at the server.
+    pub fn may_be_stale(ledger: &crate::Ledger, server: &servers::server::Server, key: &[u8]) -> bool {
+        let state = ledger.state.lock();
+        let account = state.find(&server.address);
+        account.is_some_and(|account| state.forbids(account, key))
+    }
 }
 
 #[cfg(test)]

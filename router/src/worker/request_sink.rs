@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
 use invalidation::AckOutcome;
-use invalidation::internal::{Overwrite, is_key_lease};
+use invalidation::internal::{Overwrite, is_key_lease, may_be_stale};
 use invalidation::{Entries, Ledger};
 use servers::server::FailureReply;
 
@@ -91,6 +91,9 @@ impl RequestSink for Core {
         to: ReplyTo,
         quiet: bool,
     ) -> Result<(), (UpstreamError, FailureReply)> {
+        if request.op == Op::Delete && self.may_match_stale_item(server, request) {
+            return Err((UpstreamError::Enqueued, FailureReply::Error));
+        }
         let Some(upstream) = self.servers.get_mut(server) else {
             return Err((UpstreamError::Removed, FailureReply::Miss));
         };
@@ -395,6 +398,17 @@ fn refused(
 }
 
 impl Core {
+    /// Whether a conditional delete could match a stale item. The routes of replicas check that themselves, and must be
+    /// able to remove their placeholders.
+    fn may_match_stale_item(&self, server: ServerId, request: &RequestRef<'_>) -> bool {
+        self.servers.get(server).is_some_and(|upstream| {
+            upstream.has_pending_deletes()
+                && !self.config.has_replicated_pools()
+                && request.has_condition()
+                && may_be_stale(&self.shared.invalidations, &upstream.destination, request.key)
+        })
+    }
+
     /// Queues a pending delete if the server may hold a stale value, now that the request for `to` has failed.
     #[cold]
     fn missed(&mut self, server: ServerId, (op, key, to): (Op, &[u8], ReplyTo), error: UpstreamError) {

@@ -120,6 +120,10 @@ impl Config {
         self.is_only_sharded
     }
 
+    pub(crate) const fn has_replicated_pools(&self) -> bool {
+        !self.replicated.is_empty()
+    }
+
     /// Whether each key has its item in one pool, so that a cas unique guards a delete. Any write clears what the router
     /// itself remembers.
     pub(crate) fn has_one_item_per_key(&self) -> bool {
