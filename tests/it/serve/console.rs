@@ -21,7 +21,8 @@ fn json(site: &Site, at: u8, path: &str) -> Value {
     serde_json::from_str(&scrape::get(admin(site, at), path).1).expect("JSON")
 }
 
-/// Waits until the router of `at` has seen the items of `server`. Only then can it tell what becomes of them.
+/// Waits until the router on machine `at` has read the `stats` of the server on machine `server`. A router detects a
+/// restart or a flush by comparing two such readings, so it misses one that comes before the first.
 fn wait_for_visit(site: &Site, at: u8, server: u8) {
     let label = format!("server=\"web{server}\"");
     eventually(TIMEOUT, "the router has read the server's statistics", || {
