@@ -95,6 +95,8 @@ pub(crate) struct Exchange {
     pub is_leaving: bool,
     own: Arc<Statement>,
     changed_at: Option<Instant>,
+    /// When this router last found itself cut off from the coordinator.
+    out_of_touch_at: Option<Instant>,
     /// Whether the next announcement to other routers gets a new version even if its content is unchanged.
     must_repeat: bool,
     /// Acknowledgements of announcements before this version are ignored. This router was out of contact, so
@@ -121,6 +123,7 @@ impl Exchange {
                 ..Statement::default()
             }),
             changed_at: None,
+            out_of_touch_at: None,
             must_repeat: false,
             counts_from: 0,
             others: BTreeMap::new(),
@@ -130,6 +133,9 @@ impl Exchange {
 
     /// Updates and returns this router's announcement of its pending deletes.
     pub(crate) fn compose(&mut self, state: &mut LedgerState, now: Instant) -> Arc<Statement> {
+        if self.is_out_of_touch {
+            self.out_of_touch_at = Some(now);
+        }
         if let Some(standing) = &mut state.standing {
             standing.lacks_a_router = self.is_one_missing || self.is_out_of_touch;
         }
@@ -418,10 +424,12 @@ impl Exchange {
     }
 
     /// Whether this router must publish its state on the cache servers although it reaches the coordinator. It
-    /// must if it has or just had pending deletes, or if another router is cut off.
+    /// must if it has or just had pending deletes, or if another router is cut off. It also must if it was just cut off
+    /// itself: the others would go by its last entry until that is too old, and resizes would wait for as long.
     pub(crate) fn needs_line(&self, now: Instant) -> bool {
         !self.own.notices.is_empty()
             || self.changed_at.is_some_and(|at| now < at + LINE_STAYS)
+            || self.out_of_touch_at.is_some_and(|at| now < at + BEAT_SILENT_MAX)
             || self.out_of_touch(now).next().is_some()
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use servers::clock;
 use servers::server::Address;
 
-use super::Exchange;
+use super::{BEAT_SILENT_MAX, Exchange};
 use crate::notices::statement::{ConnectionName, LateWrites, Statement, Text};
 use crate::pending::account::Job;
 use crate::pending::ack::AckOutcome;
@@ -354,6 +354,29 @@ fn a_position_is_saved_only_for_new_deletes_at_a_closed_server_and_twice_a_secon
             a.now += Duration::from_millis(10);
         }
         assert_eq!(a.state.journal.position.latest, expected);
+    }
+}
+
+#[test]
+fn a_router_that_is_back_at_the_coordinator_says_so_until_its_former_entry_is_too_old() {
+    for outage in [Duration::ZERO, Duration::from_secs(60)] {
+        let mut a = Router::new("a");
+        a.says();
+        a.now += Duration::from_secs(60);
+        assert!(!a.exchange.needs_line(a.now));
+        a.exchange.is_out_of_touch = true;
+        a.says();
+        a.now += outage;
+        a.says();
+        let former_entry_counts_until = a.now + BEAT_SILENT_MAX;
+        a.exchange.is_out_of_touch = false;
+        while a.now < former_entry_counts_until {
+            a.says();
+            assert!(a.exchange.needs_line(a.now), "{outage:?}");
+            assert!(a.exchange.needs_heartbeat(&a.state, a.now), "{outage:?}");
+            a.now += Duration::from_millis(500);
+        }
+        assert!(!a.exchange.needs_line(a.now), "an idle router writes nothing");
     }
 }
 
