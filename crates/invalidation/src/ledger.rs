@@ -580,10 +580,7 @@ impl Ledger {
     /// lease is valid.
     pub fn may_read(&self, server: &Server, key: &[u8]) -> bool {
         let state = self.state.lock();
-        let is_forbidden = state
-            .find(&server.address)
-            .is_some_and(|account| state.forbids(account, key));
-        !is_forbidden && !state.is_blind(clock::now())
+        !state.forbids_at(&server.address, key) && !state.is_blind(clock::now())
     }
 
     /// Like [`Self::may_read`], for a replica. It takes no lock while the server has nothing to forget.

@@ -161,9 +161,7 @@ pub mod internal {
 
     /// Whether a known pending delete or timed-out write affects `key` at the server.
     pub fn may_be_stale(ledger: &crate::Ledger, server: &servers::server::Server, key: &[u8]) -> bool {
-        let state = ledger.state.lock();
-        let account = state.find(&server.address);
-        account.is_some_and(|account| state.forbids(account, key))
+        ledger.state.lock().forbids_at(&server.address, key)
     }
 }
 

@@ -91,8 +91,8 @@ impl RequestSink for Core {
         to: ReplyTo,
         quiet: bool,
     ) -> Result<(), (UpstreamError, FailureReply)> {
-        if request.op == Op::Delete && self.may_match_stale_item(server, request) {
-            return Err((UpstreamError::Enqueued, FailureReply::Error));
+        if request.op == Op::Delete {
+            self.check_conditional_delete(server, request)?;
         }
         let Some(upstream) = self.servers.get_mut(server) else {
             return Err((UpstreamError::Removed, FailureReply::Miss));
@@ -398,15 +398,24 @@ fn refused(
 }
 
 impl Core {
-    /// Whether a conditional delete could match a stale item. The routes of replicas check that themselves, and must be
-    /// able to remove their placeholders.
-    fn may_match_stale_item(&self, server: ServerId, request: &RequestRef<'_>) -> bool {
-        self.servers.get(server).is_some_and(|upstream| {
-            upstream.has_pending_deletes()
-                && !self.config.has_replicated_pools()
-                && request.has_condition()
-                && may_be_stale(&self.shared.invalidations, &upstream.destination, request.key)
-        })
+    /// Refuses a conditional delete that could match a stale item. The routes of replicas check that themselves, and must
+    /// be able to remove their placeholders.
+    fn check_conditional_delete(
+        &self,
+        server: ServerId,
+        request: &RequestRef<'_>,
+    ) -> Result<(), (UpstreamError, FailureReply)> {
+        if let Some(upstream) = self.servers.get(server)
+            && upstream.has_pending_deletes()
+            && !self.config.has_replicated_pools()
+            && request.has_condition()
+            && may_be_stale(&self.shared.invalidations, &upstream.destination, request.key)
+        {
+            upstream.counters.requests.add(1);
+            upstream.counters.errors.count(UpstreamError::Enqueued);
+            return Err((UpstreamError::Enqueued, FailureReply::Error));
+        }
+        Ok(())
     }
 
     /// Queues a pending delete if the server may hold a stale value, now that the request for `to` has failed.

@@ -362,6 +362,12 @@ impl LedgerState {
         account.forbids(key) || account.twin.is_some_and(|twin| self.accounts[twin].forbids(key))
     }
 
+    /// Like [`Self::forbids`], for the server at `address`.
+    pub(crate) fn forbids_at(&self, address: &Address, key: &[u8]) -> bool {
+        self.find(address)
+            .is_some_and(|account| self.forbids(account, key))
+    }
+
     /// Gives each server in use what the record says of its contents.
     pub(crate) fn learn_contents(&mut self, now: Instant) {
         for number in 0..self.accounts.len() {
