@@ -77,7 +77,9 @@ pub mod internal {
 
     /// What a server's statistics mean.
     pub mod figures {
-        pub use crate::figures::{bytes_in_slabs, has_refused_flushes, stats_without_refused_flushes};
+        pub use crate::figures::{
+            SlabBytes, bytes_in_slabs, discount_refused_flushes, stats_without_refused_flushes,
+        };
     }
 
     /// The window of the router's own work.

@@ -28,6 +28,10 @@ pub struct ServerStats {
     pub counts_servers: bool,
     /// Whether it reports `config_checksum`, as Hearth's router does.
     pub has_config_checksum: bool,
+    /// Whether it reports `proxy_conn_requests`, as memcached's built-in proxy does.
+    pub is_built_in_proxy: bool,
+    /// Whether it is the server of `hearth serve`.
+    pub is_member: bool,
     /// Where a `cache-node` listens for its dashboard.
     pub admin_address: Option<SocketAddr>,
 
@@ -36,6 +40,10 @@ pub struct ServerStats {
     pub misses: u64,
     pub stores: u64,
     pub delete_hits: u64,
+    pub delete_misses: u64,
+    /// The events that `watch` has lost in the buffer of a worker, and in that of a watcher.
+    pub events_dropped: u64,
+    pub events_skipped: u64,
     /// The `flush_all` commands, including those that the server has refused.
     pub flushes: u64,
     /// Whether it is a `cache-node` with `-F`, which counts `flushes` as memcached does.
@@ -151,6 +159,8 @@ impl ServerStats {
             "proxy_reqs_waiting" => self.counts_proxy_requests = true,
             "num_servers" => self.counts_servers = true,
             "config_checksum" => self.has_config_checksum = true,
+            "proxy_conn_requests" => self.is_built_in_proxy = true,
+            "hearth_member" => self.is_member = true,
             "hearth_admin_address" => self.admin_address = value.parse().ok(),
 
             "cmd_get" => self.gets = count(),
@@ -158,6 +168,9 @@ impl ServerStats {
             "get_misses" => self.misses = count(),
             "cmd_set" => self.stores = count(),
             "delete_hits" => self.delete_hits = count(),
+            "delete_misses" => self.delete_misses = count(),
+            "log_worker_dropped" => self.events_dropped = count(),
+            "log_watcher_skipped" => self.events_skipped = count(),
             "cmd_flush" => self.flushes = count(),
             "hearth_flush_disabled" => self.is_flush_disabled = true,
 

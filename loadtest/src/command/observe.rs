@@ -8,6 +8,8 @@ use std::time::Duration;
 use cluster::HashKind;
 use futures_util::future::try_join_all;
 use indicatif::ProgressBar;
+use servers::internal::ServerStats;
+use servers::internal::figures::SlabBytes;
 use servers::key_list::{KeyList, listed_key};
 use servers::stream::Stream;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -64,59 +66,44 @@ pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
 }
 
 /// A server's reply to `stats`, and to `stats slabs` if it is stock memcached.
-#[derive(Default)]
-pub(super) struct Stats(HashMap<String, String>);
+pub(super) struct Stats {
+    general: ServerStats,
+    slabs: SlabBytes,
+}
 
 impl Stats {
-    fn number(&self, name: &str) -> Option<f64> {
-        self.0
-            .get(name)?
-            .parse()
-            .ok()
-            .filter(|number: &f64| number.is_finite())
-    }
-
-    /// Sums the `stats slabs` chunk counter `name`, such as `used_chunks`, over all slab classes, in bytes.
-    fn chunks(&self, name: &str) -> Option<f64> {
-        let classes = self.0.keys().filter_map(|key| key.strip_suffix(":chunk_size"));
-        let of = |class| {
-            Some(self.number(&format!("{class}:chunk_size"))? * self.number(&format!("{class}:{name}"))?)
-        };
-        classes.map(of).sum::<Option<f64>>().filter(|bytes| *bytes > 0.0)
-    }
-
     /// Summarizes a server's statistics, with its counters as increases since the earlier snapshot `before`.
     pub(super) fn since(&self, before: &Self, name: &str) -> Server {
-        let now = |name| self.number(name).unwrap_or(0.0);
-        let grown = |name| (now(name) - before.number(name).unwrap_or(0.0)).max(0.0);
-        let evictions = grown("evictions") + grown("extstore_objects_evicted");
+        let now = &self.general;
+        let grown =
+            |counter: fn(&ServerStats) -> u64| counter(now).saturating_sub(counter(&before.general)) as f64;
+        let evictions = grown(|stats| stats.evictions.from_lru.unwrap_or(0))
+            + grown(|stats| stats.evictions.from_disk.unwrap_or(0));
+        // Once memcached evicts, it has allocated all its slab chunks, so their total is its usable memory.
+        let memory = match self.slabs.total {
+            chunk_bytes @ 1.. if evictions > 0.0 => chunk_bytes,
+            _ => now.limit_bytes,
+        };
+        let used_in_memory = match self.slabs.used {
+            0 => now.item_bytes.unwrap_or(0),
+            chunk_bytes => chunk_bytes,
+        };
+        let hits = grown(|stats| stats.hits);
         Server {
             name: name.to_owned(),
-            is_cache_node: self.is_cache_node(),
+            is_cache_node: now.counts_ghost_hits,
             is_recorded: false,
-            // Once memcached evicts, it has allocated all its slab chunks, so their total is its usable
-            // memory.
-            memory: match self.chunks("total_chunks") {
-                Some(chunk_bytes) if evictions > 0.0 => chunk_bytes,
-                _ => now("limit_maxbytes"),
-            },
-            used: self.chunks("used_chunks").unwrap_or(now("bytes")) + now("extstore_bytes_used"),
-            flash: now("extstore_limit_maxbytes"),
-            items: now("curr_items"),
-            gets: grown("get_hits") + grown("get_misses"),
-            hits: grown("get_hits"),
+            memory: memory as f64,
+            used: used_in_memory as f64 + now.disk_used_bytes.unwrap_or(0) as f64,
+            flash: now.disk_limit_bytes.unwrap_or(0) as f64,
+            items: now.items.unwrap_or(0) as f64,
+            gets: hits + grown(|stats| stats.misses),
+            hits,
             evictions,
-            hidden_deletes: grown("delete_hits") + grown("delete_misses"),
-            lost: grown("log_worker_dropped") + grown("log_watcher_skipped"),
-            earlier_gets: before
-                .number("get_hits")
-                .zip(before.number("get_misses"))
-                .map(|(hits, misses)| hits + misses),
+            hidden_deletes: grown(|stats| stats.delete_hits) + grown(|stats| stats.delete_misses),
+            lost: grown(|stats| stats.events_dropped) + grown(|stats| stats.events_skipped),
+            earlier_gets: Some(before.general.hits as f64 + before.general.misses as f64),
         }
-    }
-
-    fn is_cache_node(&self) -> bool {
-        self.0.contains_key("hearth_ghost_hits")
     }
 }
 
@@ -125,27 +112,23 @@ impl Observed {
         let name = &self.name;
         let connection = self.endpoint.connect(TIMEOUT).await;
         let mut connection = connection.map_err(|error| format!("{name}: {error}"))?;
-        let mut stats = Stats(connection.stats().await.map_err(|error| match error.to_string() {
+        let general = ServerStats::ask(&mut connection).await.map_err(|error| match error.to_string() {
             why if why.contains("unauthenticated") => format!("{name} requires authentication. Add --login FILE"),
             why => format!(
                 "`stats` failed at {name}: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
                  the servers behind it instead"
             ),
-        })?);
-        let is_proxy = ["proxy_conn_requests", "num_servers"]
-            .iter()
-            .any(|name| stats.0.contains_key(*name));
-        if is_proxy || stats.number("limit_maxbytes").is_none_or(|limit| limit <= 0.0) {
+        })?;
+        if general.is_built_in_proxy || general.counts_servers || general.limit_bytes == 0 {
             return Err(format!(
                 "{name} is a proxy, and its keys cannot be watched. {BEHIND}"
             ));
         }
-        if !stats.is_cache_node() {
-            stats
-                .0
-                .extend(connection.stats_of(b"slabs").await.unwrap_or_default());
-        }
-        Ok(stats)
+        let slabs = match general.counts_ghost_hits {
+            true => SlabBytes::default(),
+            false => SlabBytes::ask(&mut connection).await.unwrap_or_default(),
+        };
+        Ok(Stats { general, slabs })
     }
 
     async fn watch(&self) -> Result<Watched, String> {
@@ -325,7 +308,7 @@ pub(super) async fn take(
         recordings,
         about,
         replicas,
-        layout: match after.iter().all(|stats| stats.0.contains_key("hearth_member")) {
+        layout: match after.iter().all(|stats| stats.general.is_member) {
             true => Layout::Members,
             false => Layout::Apart,
         },

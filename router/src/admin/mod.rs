@@ -35,6 +35,7 @@ mod request_logs;
 pub(crate) mod stops;
 mod typed;
 mod unkept;
+mod visit;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

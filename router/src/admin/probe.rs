@@ -9,7 +9,6 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::internal::figures::{bytes_in_slabs, stats_without_refused_flushes};
 use servers::internal::{ServerStats, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
@@ -17,6 +16,7 @@ use servers::{clock, proxy};
 use service::internal::look_up_in_thread;
 use tokio::time::timeout;
 
+use super::visit::{Line, Reading};
 use crate::control::holds_placeholders;
 use crate::shared::Shared;
 
@@ -44,20 +44,17 @@ pub(super) struct Contents {
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
     let tls = &shared.settings.tls;
-    let mut connection = connection(server, tls, TIMEOUT).await?;
-    let stats = match stats_without_refused_flushes(&mut connection).await {
+    let mut line = Line::open(server, tls, TIMEOUT).await?;
+    let reading = match line.read().await {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
         // Some proxies refuse `stats`. So does a server that refuses all commands, and a get shows which one it is.
         Err(_) => timeout(TIMEOUT, proxy::kind(server, tls))
             .await?
-            .map(|_| ServerStats::default())?,
-        Ok(stats) => stats,
+            .map(|_| Reading::default())?,
+        Ok(reading) => reading,
     };
-    let item_bytes = match stats.is_memcached_with_disk() {
-        true => Some(bytes_in_slabs(&mut connection).await?),
-        false => stats.item_bytes,
-    };
-    let memory = match item_bytes {
+    let stats = &reading.stats;
+    let memory = match reading.item_bytes_in_memory {
         Some(bytes) if stats.limit_bytes > 0 => Some((bytes, stats.limit_bytes)),
         _ => None,
     };
@@ -69,7 +66,7 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
                 limit + stats.disk_limit_bytes.unwrap_or(0),
             )
         }),
-        used_bytes: stats.allocated_bytes.or(item_bytes),
+        used_bytes: reading.used_bytes(),
         shortage: stats
             .memory_shortage
             .as_deref()
@@ -78,8 +75,8 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         evictions: stats.evictions.total(),
         idle_eviction_seconds: stats.idle_eviction_seconds,
         dashboard: stats.admin_address.and_then(|admin| dashboard(admin, server)),
-        run: Run::from(&stats),
-        release: memory.map(|_| release(&stats)),
+        run: Run::from(stats),
+        release: memory.map(|_| release(stats)),
     })
 }
 

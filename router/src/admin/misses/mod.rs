@@ -560,8 +560,8 @@ impl<'e> Explainer<'e> {
 
 /// Asks a server that has restarted whether it has kept its items.
 pub(super) async fn restarted(shared: &Shared, server: &Server) -> io::Result<Change> {
-    let mut line = poll::Line::open(server, &shared.settings.tls, server.server_timeout).await?;
-    Ok(witness::restarted(&line.figures().await?))
+    let mut line = super::visit::Line::open(server, &shared.settings.tls, server.server_timeout).await?;
+    Ok(witness::restarted(&poll::Figures::of(&line.read().await?)))
 }
 
 /// The hashes of the keys that each server was asked for without success.

@@ -1,20 +1,15 @@
-//! Asks one server for its statistics, and a `cache-node` also for what its sample of keys knows.
+//! What the reasons of misses need from one server: its statistics, and from a `cache-node` what its sample of keys knows.
 
 use std::fmt::Write as _;
 use std::io;
-use std::time::Duration;
 
 use miss_reason::internal::{Finding, KeyHash, Note, Tick};
-use servers::internal::figures::{bytes_in_slabs, has_refused_flushes};
-use servers::internal::{Process, ServerStats};
-use servers::plain::{Connection, connection};
-use servers::server::Server;
-use servers::tls::Tls;
+use servers::internal::Process;
+
+use crate::admin::visit::{Line, Reading};
 
 /// The most hashes in one question. Its line then stays below the 2,048 bytes that servers take.
 const HASHES_PER_LINE: usize = 100;
-/// The most lines in one reply to `stats`.
-const LINES_MAX: usize = 10_000;
 
 /// The part of a server's `stats` that the page uses.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -47,8 +42,8 @@ pub(in crate::admin) struct Figures {
 }
 
 impl Figures {
-    fn of(stats: &ServerStats) -> Self {
-        let item_bytes = stats.item_bytes.unwrap_or(0);
+    pub(super) fn of(reading: &Reading) -> Self {
+        let stats = &reading.stats;
         let mut expirations = stats.expired_gets.saturating_add(stats.reclaimed);
         // With extstore, the crawler's counters include evicted items.
         if !stats.is_memcached_with_disk() {
@@ -71,9 +66,8 @@ impl Figures {
             has_overdue_stages: stats.overdue_stages > 0,
             expirations,
             items: stats.items.unwrap_or(0),
-            item_bytes,
-            // A `cache-node` also reports the memory that its own page shows.
-            used_bytes: item_bytes.max(stats.allocated_bytes.unwrap_or(0)),
+            item_bytes: stats.item_bytes.unwrap_or(0),
+            used_bytes: reading.used_bytes().unwrap_or(0),
             limit_bytes: stats.limit_bytes,
         }
     }
@@ -103,117 +97,64 @@ impl Bookmark {
     }
 }
 
-/// A connection for these questions.
-pub(in crate::admin) struct Line {
-    pub(super) connection: Connection,
-    /// Whether the server is known to have accepted a `flush_all`. That holds for as long as its process runs.
-    has_flushed: bool,
-}
-
 fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-impl Line {
-    pub(in crate::admin) async fn open(server: &Server, tls: &Tls, timeout: Duration) -> io::Result<Self> {
-        Ok(Self {
-            connection: connection(server, tls, timeout).await?,
-            has_flushed: false,
-        })
+/// What a node has found at the last miss of each key.
+pub(super) async fn findings(line: &mut Line, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
+    let mut questions = String::new();
+    let mut findings = Vec::new();
+    for some in hashes.chunks(HASHES_PER_LINE) {
+        questions += "stats findings";
+        some.iter()
+            .for_each(|hash| _ = write!(questions, " {:x}", hash.bits()));
+        questions += "\r\n";
     }
+    line.ask(questions.as_bytes()).await?;
+    for _ in hashes.chunks(HASHES_PER_LINE) {
+        let read = |digit: u8| Finding::from_number(digit.wrapping_sub(b'0').into());
+        line.reply(|_, digits| findings.extend(digits.bytes().map(read)))
+            .await?;
+    }
+    Ok(findings)
+}
 
-    /// Passes each name and value of one reply to `each`. Fails with `Unsupported` if the server refuses the command.
-    async fn reply(&mut self, mut each: impl FnMut(&str, &str)) -> io::Result<()> {
-        for _ in 0..LINES_MAX {
-            let line = match self.connection.buffered_line() {
-                Some(line) => line,
-                None => self.connection.line().await?,
-            };
-            let Some(stat) = line.strip_prefix(b"STAT ") else {
-                return (line == "END")
-                    .then_some(())
-                    .ok_or(io::ErrorKind::Unsupported.into());
-            };
-            if let Some((name, value)) = str::from_utf8(stat).ok().and_then(|stat| stat.split_once(' ')) {
-                each(name, value);
+/// Reads the next part of the notes that a node has made since `bookmark`, and passes them to `each` on the clock
+/// that shows `now`. Returns their number.
+pub(super) async fn notes(
+    line: &mut Line,
+    bookmark: &mut Bookmark,
+    level: u32,
+    now: Tick,
+    mut each: impl FnMut(KeyHash, Note),
+) -> io::Result<usize> {
+    let first = bookmark.rest.map_or(0, |(place, _)| place);
+    let question = format!("stats sample {:x} {level:x} {first:x}\r\n", bookmark.since.0);
+    line.ask(question.as_bytes()).await?;
+    let mut theirs = Tick(0);
+    let mut next = None;
+    let mut count = 0;
+    line.reply(
+        |name, value| match (name, hexadecimal(name), hexadecimal(value)) {
+            ("now", _, Some(tick)) => theirs = Tick(u32::try_from(tick).unwrap_or(u32::MAX)),
+            ("next", _, place) => next = place,
+            (_, Some(hash), Some(note)) => {
+                count += 1;
+                // The node counts whole seconds. A note must not seem younger than it is.
+                each(
+                    KeyHash::from_bits(hash),
+                    Note::from_bits(note).shifted(theirs, now.minus(1)),
+                );
             }
-        }
-        Err(io::ErrorKind::Unsupported.into())
+            _ => {}
+        },
+    )
+    .await?;
+    let began = bookmark.rest.map_or(theirs, |(_, began)| began);
+    bookmark.rest = next.map(|place| (place, began));
+    if next.is_none() {
+        bookmark.since = began;
     }
-
-    pub(in crate::admin) async fn figures(&mut self) -> io::Result<Figures> {
-        let mut stats = ServerStats::default();
-        self.connection.ask_for_lines(b"stats\r\n").await?;
-        self.reply(|name, value| stats.read_line(name, value)).await?;
-        let mut figures = Figures::of(&stats);
-        if stats.is_memcached_with_disk() {
-            figures.used_bytes = bytes_in_slabs(&mut self.connection).await?;
-        }
-        if figures.flushes > 0 && !self.has_flushed {
-            let are_refused = stats.is_flush_disabled
-                || stats.process.is_memcached && has_refused_flushes(&mut self.connection).await;
-            match are_refused {
-                true => figures.flushes = 0,
-                false => self.has_flushed = true,
-            }
-        }
-        Ok(figures)
-    }
-
-    /// What a node has found at the last miss of each key.
-    pub(in crate::admin) async fn findings(&mut self, hashes: &[KeyHash]) -> io::Result<Vec<Finding>> {
-        let mut questions = String::new();
-        let mut findings = Vec::new();
-        for some in hashes.chunks(HASHES_PER_LINE) {
-            questions += "stats findings";
-            some.iter()
-                .for_each(|hash| _ = write!(questions, " {:x}", hash.bits()));
-            questions += "\r\n";
-        }
-        self.connection.ask_for_lines(questions.as_bytes()).await?;
-        for _ in hashes.chunks(HASHES_PER_LINE) {
-            let read = |digit: u8| Finding::from_number(digit.wrapping_sub(b'0').into());
-            self.reply(|_, digits| findings.extend(digits.bytes().map(read)))
-                .await?;
-        }
-        Ok(findings)
-    }
-
-    /// Reads the next part of the notes that a node has made since `bookmark`, and passes them to `each` on the clock
-    /// that shows `now`. Returns their number.
-    pub(in crate::admin) async fn notes(
-        &mut self,
-        bookmark: &mut Bookmark,
-        (level, now): (u32, Tick),
-        mut each: impl FnMut(KeyHash, Note),
-    ) -> io::Result<usize> {
-        let first = bookmark.rest.map_or(0, |(place, _)| place);
-        let question = format!("stats sample {:x} {level:x} {first:x}\r\n", bookmark.since.0);
-        self.connection.ask_for_lines(question.as_bytes()).await?;
-        let mut theirs = Tick(0);
-        let mut next = None;
-        let mut count = 0;
-        self.reply(
-            |name, value| match (name, hexadecimal(name), hexadecimal(value)) {
-                ("now", _, Some(tick)) => theirs = Tick(u32::try_from(tick).unwrap_or(u32::MAX)),
-                ("next", _, place) => next = place,
-                (_, Some(hash), Some(note)) => {
-                    count += 1;
-                    // The node counts whole seconds. A note must not seem younger than it is.
-                    each(
-                        KeyHash::from_bits(hash),
-                        Note::from_bits(note).shifted(theirs, now.minus(1)),
-                    );
-                }
-                _ => {}
-            },
-        )
-        .await?;
-        let began = bookmark.rest.map_or(theirs, |(_, began)| began);
-        bookmark.rest = next.map(|place| (place, began));
-        if next.is_none() {
-            bookmark.since = began;
-        }
-        Ok(count)
-    }
+    Ok(count)
 }

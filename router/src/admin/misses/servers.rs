@@ -19,9 +19,10 @@ use servers::health::ServerState;
 use servers::server::{Address, Server};
 use tokio::time::timeout;
 
-use super::poll::{Bookmark, Figures, Line};
+use super::poll::{self, Bookmark, Figures};
 use super::witness::{Change, Own, Sighting, Signs, Witness};
 use crate::admin::forecast;
+use crate::admin::visit::Line;
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 use crate::wire::reply::Kind;
@@ -257,13 +258,13 @@ impl Known {
     /// Reads the statistics. The connection of the last round may have ended with its server's process.
     async fn figures(&mut self, server: &Server, shared: &Shared) -> io::Result<(Line, Figures)> {
         if let Some(mut line) = self.line.take()
-            && let Ok(figures) = line.figures().await
+            && let Ok(reading) = line.read().await
         {
-            return Ok((line, figures));
+            return Ok((line, Figures::of(&reading)));
         }
         let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
-        let figures = line.figures().await?;
-        Ok((line, figures))
+        let reading = line.read().await?;
+        Ok((line, Figures::of(&reading)))
     }
 
     /// Adds the findings and the forecast to `visit`, and copies the new notes.
@@ -279,7 +280,7 @@ impl Known {
             // The node can only explain the keys that it has sampled too.
             plan.sample.shrink_to(level);
             if let Some(hashes) = plan.missed.get(&server.address) {
-                let findings = line.findings(hashes).await?;
+                let findings = poll::findings(line, hashes).await?;
                 visit.findings.extend(hashes.iter().copied().zip(findings));
             }
             // After a crash, only a copy of the notes tells the keys that other routers had stored from new ones.
@@ -291,12 +292,9 @@ impl Known {
         }
         let is_first_visit = visit.seen_before.is_none();
         if plan.wants_forecast || is_first_visit {
-            // This answer stays if the server has no forecast, or if the request fails.
+            // This answer stays if the request fails.
             visit.forecast = Some(forecast::Answer::Unknown);
-            if visit.figures.process.contents_id.is_some() {
-                let stats = line.connection.stats_of(b"forecast").await?;
-                visit.forecast = Some(forecast::Answer::read(&stats));
-            }
+            visit.forecast = Some(line.forecast(&visit.figures.process).await?);
         }
         Ok(())
     }
@@ -312,9 +310,8 @@ impl Known {
         let writes = Some((visit.figures.stores, visit.figures.deletes));
         while self.writes_when_read != writes && visit.notes_read < notes_max {
             let merge_note = |hash, note| merge(sample, hash, note);
-            visit.notes_read += line
-                .notes(&mut self.bookmark, (sample.level(), now()), merge_note)
-                .await?;
+            visit.notes_read +=
+                poll::notes(line, &mut self.bookmark, sample.level(), now(), merge_note).await?;
             self.writes_when_read = if self.bookmark.has_rest() { None } else { writes };
         }
         Ok(())

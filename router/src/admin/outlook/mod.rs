@@ -19,7 +19,6 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use servers::clock;
 use servers::internal::ServerStats;
-use servers::plain::connection;
 use servers::server::Server;
 use service::admin::pages;
 use tokio::time::timeout;
@@ -32,6 +31,7 @@ use super::peers::{ask_all, others, unlisted};
 use super::reads::{ByPool, Reads};
 use super::recorder::Recorder;
 use super::request_logs::{is_modelled, replicas};
+use super::visit::Line;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 
@@ -50,12 +50,9 @@ struct Visited {
 impl Visited {
     async fn at(shared: &Shared, server: &Server) -> Result<Self, String> {
         let visit = async {
-            let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await?;
-            let stats = ServerStats::ask(&mut connection).await?;
-            let answer = match stats.hearth_version.is_some() {
-                true => Answer::read(&connection.stats_of(b"forecast").await?),
-                false => Answer::Unknown,
-            };
+            let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
+            let stats = line.read().await?.stats;
+            let answer = line.forecast(&stats.process).await?;
             Ok::<_, io::Error>(Self { stats, answer })
         };
         match timeout(TIMEOUT, visit).await {
