@@ -3,6 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use cache_node::config::jitter_share;
+use cache_node::embedded::internal::{item_size, memory_limit};
+use router::embedded::internal::ClientPort;
+
 /// The port of the dashboard and the admin API, at which members ask each other.
 pub(crate) const ADMIN_PORT: u16 = 9311;
 /// Not memcached's port, so that a client with its former list of servers cannot bypass the routers.
@@ -28,14 +32,14 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE")]
     pub admin_token: Option<PathBuf>,
     /// Memory for items [default: 64]
-    #[arg(short, long, value_name = "MIB")]
-    pub memory_limit: Option<String>,
+    #[arg(short, long, value_name = "MIB", value_parser = memory_limit)]
+    pub memory_limit: Option<u64>,
     /// Addresses for clients [default: 127.0.0.1,::1]
     #[arg(short, long, value_name = "ADDR,...", value_delimiter = ',')]
     pub listen: Vec<String>,
     /// Port for clients [default: 11211]
     #[arg(short, long, value_name = "PORT")]
-    pub port: Option<String>,
+    pub port: Option<ClientPort>,
     /// Name of this machine [default: its host name]
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub name: Option<String>,
@@ -55,8 +59,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR|off")]
     pub persist: Option<PathBuf>,
     /// Expire items up to this early [default: 10%]
-    #[arg(long, value_name = "SHARE")]
-    pub ttl_jitter: Option<String>,
+    #[arg(long, value_name = "SHARE", value_parser = jitter_share)]
+    pub ttl_jitter: Option<u32>,
     /// Require a user:password from this file
     #[arg(short = 'Y', long, value_name = "FILE")]
     pub auth_file: Option<PathBuf>,
@@ -71,18 +75,18 @@ pub(crate) struct Options {
     pub tls_ca: Option<PathBuf>,
     /// Additional port for TLS clients
     #[arg(long, value_name = "PORT", requires = "tls_cert")]
-    pub tls_port: Option<String>,
+    pub tls_port: Option<u16>,
     // The help names these five in one line.
     #[arg(long, hide = true)]
     pub dial_own_server: bool,
     #[arg(long, hide = true, value_parser = name)]
     pub zone: Option<String>,
+    #[arg(short, long, hide = true, value_parser = clap::value_parser!(u16).range(..=256))]
+    pub threads: Option<u16>,
     #[arg(short, long, hide = true)]
-    pub threads: Option<String>,
-    #[arg(short, long, hide = true)]
-    pub conn_limit: Option<String>,
-    #[arg(short = 'I', long, hide = true)]
-    pub max_item_size: Option<String>,
+    pub conn_limit: Option<usize>,
+    #[arg(short = 'I', long, hide = true, value_parser = item_size)]
+    pub max_item_size: Option<u64>,
     /// More options of `hearth router`, in quotes
     #[arg(long, value_name = "ARGS", allow_hyphen_values = true)]
     pub router_args: Vec<String>,
@@ -246,6 +250,11 @@ mod tests {
             ("--name a@b", "letters, digits"),
             ("--tls-cert c --tls-key k", "--tls-ca"),
             ("--copies 0", "1..=16"),
+            ("-m lots", "--memory-limit"),
+            ("-I 100", "expected 1024 to"),
+            ("-p 1,2", "one port"),
+            ("-t 999", "--threads"),
+            ("--ttl-jitter 90%", "0% to 50%"),
         ] {
             let refusal = read(&format!("serve {options}")).unwrap_err();
             assert!(refusal.contains(fix), "{options}: {refusal}");

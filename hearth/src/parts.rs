@@ -1,92 +1,100 @@
-//! Turns the options of `hearth serve` into the command lines of its router and its server.
+//! Turns the options of `hearth serve` into the settings of its router and its server.
 
 use std::ffi::OsString;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZero;
 use std::path::Path;
+use std::time::Duration;
 
 use cache_node::embedded::internal as node;
 use router::embedded::internal as proxy;
+use router::{FlushPolicy, SyncPolicy};
 
 use crate::options::{Options, SERVER_PORT};
 
 /// The most threads that each part has by default, as in memcached. The machine also runs an application.
-const THREADS_MAX: usize = 4;
+const THREADS_MAX: u16 = 4;
+/// Each thread of each router has a connection to the server.
+const SERVER_CONNECTIONS_MAX: u32 = 4096;
+/// The drain timeouts of both parts keep a stop within 5 s.
+const SERVER_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const ROUTER_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, NonZero::get)
+fn cores() -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    u16::try_from(cores).unwrap_or(u16::MAX)
 }
 
 /// Each thread of a router sends its own packets to each server, so fewer threads put more requests into one. The other
 /// half of the cores is for the server's threads, which take those packets.
-fn router_threads(cores: usize) -> usize {
+fn router_threads(cores: u16) -> u16 {
     cores.div_ceil(2).min(THREADS_MAX)
 }
 
-/// A command line that grows.
-#[derive(Default, Clone)]
-struct Words(Vec<OsString>);
+/// Splits the values of `--router-args` or `--server-args` at blanks.
+fn words(args: &[String]) -> Vec<OsString> {
+    let words = args.iter().flat_map(|text| text.split_whitespace());
+    words.map(OsString::from).collect()
+}
 
-impl Words {
-    /// Adds words that blanks separate.
-    fn all(mut self, texts: &[impl AsRef<str>]) -> Self {
-        let words = texts.iter().flat_map(|text| text.as_ref().split_whitespace());
-        self.0.extend(words.map(OsString::from));
-        self
-    }
-
-    fn with(mut self, option: &str, value: Option<impl Into<OsString>>) -> Self {
-        self.0
-            .extend(value.into_iter().flat_map(|value| [option.into(), value.into()]));
-        self
-    }
-
-    /// Adds the options that both parts get.
-    fn with_common(self, options: &Options, default_threads: usize) -> Self {
-        let threads = options
-            .threads
-            .clone()
-            .unwrap_or_else(|| default_threads.to_string());
-        self.with("-t", Some(threads))
-            .with("-I", options.max_item_size.as_ref())
+fn server_settings(options: &Options, ip: IpAddr) -> node::ServerSettings {
+    let tls = match (&options.tls_cert, &options.tls_key, &options.tls_ca) {
+        (Some(chain), Some(key), Some(client_ca)) => Some(node::MutualTls {
+            chain: chain.clone(),
+            key: key.clone(),
+            client_ca: client_ca.clone(),
+        }),
+        _ => None,
+    };
+    node::ServerSettings {
+        address: SocketAddr::new(ip, SERVER_PORT),
+        threads: options.threads.unwrap_or_else(|| cores().min(THREADS_MAX)),
+        connections_max: SERVER_CONNECTIONS_MAX,
+        drain_timeout: SERVER_DRAIN_TIMEOUT,
+        memory_limit_bytes: options.memory_limit,
+        item_size_max_bytes: options.max_item_size,
+        ttl_jitter_permille: options.ttl_jitter,
+        persist: options.persist.clone().filter(|path| path != Path::new("off")),
+        auth_file: options.auth_file.clone(),
+        tls,
     }
 }
 
-/// The server's command line, without the default of `--persist`.
+fn router_settings(options: &Options, name: &str) -> Result<proxy::RouterSettings, String> {
+    let threads = options.threads.unwrap_or_else(|| router_threads(cores()));
+    Ok(proxy::RouterSettings {
+        port: options.port,
+        tls_port: options.tls_port,
+        threads: threads.into(),
+        conn_limit: options.conn_limit,
+        max_item_size: options.max_item_size.map(saturating_usize),
+        // A get reads the replica in the router's zone first.
+        zone: options.zone.as_deref().unwrap_or(name).parse()?,
+        drain_timeout: ROUTER_DRAIN_TIMEOUT,
+        spool_sync: SyncPolicy::Each,
+        flush_all_policy: FlushPolicy::Broadcast,
+        admin_token: options.admin_token.clone(),
+        auth_file: options.auth_file.clone(),
+        tls_cert: options.tls_cert.clone(),
+        tls_key: options.tls_key.clone(),
+        tls_ca: options.tls_ca.clone(),
+    })
+}
+
+fn saturating_usize(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// The server's configuration, without the default of `--persist`.
 pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String> {
-    let tls = options.tls_ca.as_ref().and_then(|ca| {
-        let cert = options.tls_cert.as_ref()?.display();
-        let key = options.tls_key.as_ref()?.display();
-        Some(format!(
-            "ssl_chain_cert={cert},ssl_key={key},ssl_ca_cert={},ssl_verify_mode=2",
-            ca.display()
-        ))
-    });
-    // The drain timeouts of both parts keep a stop within 5 s. Each thread of each router has a connection.
-    let words = Words::default()
-        .all(&[
-            "--drain-timeout 1s -c 4096",
-            if tls.is_some() { "-Z" } else { "" },
-        ])
-        .with_common(options, cores().min(THREADS_MAX))
-        .with("-l", Some(ip.to_string()))
-        .with("-p", Some(SERVER_PORT.to_string()))
-        .with("-m", options.memory_limit.as_ref())
-        .with("--ttl-jitter", options.ttl_jitter.as_ref())
-        .with(
-            "--persist",
-            options.persist.as_ref().filter(|path| *path != Path::new("off")),
-        )
-        .with("-Y", options.auth_file.as_ref())
-        .with("-o", tls);
-    // This line comes first, so that its errors are not blamed on `--server-args`.
-    let mut line = node::Line::read(&words.0)?;
-    let has_own_tls = line.config.tls.is_some();
-    let own_persist = line.config.persist.clone();
-    if !options.server_args.is_empty() {
-        let words = words.all(&options.server_args);
-        line = node::Line::read(&words.0).map_err(|why| format!("--server-args: {why}"))?;
+    let settings = server_settings(options, ip);
+    // The settings are checked alone first, so that their errors are not blamed on `--server-args`.
+    let own = node::Line::new(&settings, &[])?;
+    if options.server_args.is_empty() {
+        return Ok(own);
     }
+    let line = node::Line::new(&settings, &words(&options.server_args))
+        .map_err(|why| format!("--server-args: {why}"))?;
     let config = &line.config;
     let first = line.config.listen.first();
     let fixed = [
@@ -100,11 +108,15 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
             "name a port",
             first.is_some_and(|first| first.address.port() == 0),
         ),
-        ("-Z", "use --tls-ca", config.tls.is_some() != has_own_tls),
+        (
+            "-Z",
+            "use --tls-ca",
+            config.tls.is_some() != settings.tls.is_some(),
+        ),
         (
             "--persist",
             "give it to `hearth serve` itself",
-            config.persist != own_persist,
+            config.persist != own.config.persist,
         ),
         ("--gossip-seed", "use --join", config.gossip.is_some()),
         (
@@ -116,28 +128,11 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
     refuse("--server-args", &fixed).map(|()| line)
 }
 
-/// The router's command line, without what its member's identity sets. `name` is that of the machine.
+/// The router's options, without what its member's identity sets. `name` is that of the machine.
 pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, String> {
-    let words = Words::default()
-        .all(&["--drain-timeout 3s --spool-sync each --flush-all-policy broadcast"])
-        .with_common(options, router_threads(cores()))
-        // A get reads the replica in the router's zone first.
-        .with("--zone", Some(options.zone.as_deref().unwrap_or(name)))
-        .with("--conn-limit", options.conn_limit.as_ref())
-        .with("--admin-token", options.admin_token.as_ref())
-        .with("-p", options.port.as_ref())
-        .with("-Y", options.auth_file.as_ref())
-        .with("--server-login", options.auth_file.as_ref())
-        .with("--tls-cert", options.tls_cert.as_ref())
-        .with("--tls-key", options.tls_key.as_ref())
-        .with("--tls-ca", options.tls_ca.as_ref())
-        .with("--tls-port", options.tls_port.as_ref());
-    let mut line = proxy::Line::read(&words.0)?;
-    let own = line.options().clone();
-    if !options.router_args.is_empty() {
-        let words = words.all(&options.router_args);
-        line = proxy::Line::read(&words.0).map_err(|why| format!("--router-args: {why}"))?;
-    }
+    let line = proxy::Line::new(router_settings(options, name)?, &words(&options.router_args))
+        .map_err(|why| format!("--router-args: {why}"))?;
+    let default = router::Options::default();
     let all = line.options();
     let itself = "give it to `hearth serve` itself";
     let by_hand =
@@ -158,17 +153,21 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
         (
             "--hash",
             by_hand,
-            (&all.hash, &all.hash_skip_prefix) != (&own.hash, &own.hash_skip_prefix),
+            (&all.hash, &all.hash_skip_prefix) != (&default.hash, &default.hash_skip_prefix),
         ),
-        ("--coordinator", "use --join", all.coordinator != own.coordinator),
-        ("--admin", "use --advertise IP:PORT", all.admin != own.admin),
-        ("--admin-token", itself, all.admin_token != own.admin_token),
-        ("--state", itself, all.spool != own.spool),
-        ("--copies", itself, all.copies != own.copies),
+        (
+            "--coordinator",
+            "use --join",
+            all.coordinator != default.coordinator,
+        ),
+        ("--admin", "use --advertise IP:PORT", all.admin != default.admin),
+        ("--admin-token", itself, all.admin_token != options.admin_token),
+        ("--state", itself, all.spool != default.spool),
+        ("--copies", itself, all.copies != default.copies),
         (
             "--ttl-jitter",
             itself,
-            all.ttl_jitter_permille != own.ttl_jitter_permille,
+            all.ttl_jitter_permille != default.ttl_jitter_permille,
         ),
         (
             "--take-over",
@@ -187,7 +186,7 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
 /// Lets the router accept, and report in `stats settings`, no larger value than the server stores, unless it splits values.
 pub(crate) fn limit_item_size(router: &mut router::Options, server: &node::Line) {
     if router.big_value_split_threshold == 0 {
-        let stored = usize::try_from(server.config.item_size_max_bytes).unwrap_or(usize::MAX);
+        let stored = saturating_usize(server.config.item_size_max_bytes);
         router.max_item_size = router.max_item_size.min(stored);
     }
 }
@@ -201,10 +200,7 @@ fn refuse(option: &str, fixed: &[(&str, &str, bool)]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use clap::Parser as _;
-    use router::{FlushPolicy, SyncPolicy};
 
     use super::*;
 
@@ -243,7 +239,10 @@ mod tests {
     #[test]
     fn the_router_has_a_thread_for_two_cores() {
         assert_eq!([1, 2, 3, 4, 8, 64].map(router_threads), [1, 1, 2, 2, 4, 4]);
-        assert_eq!(lines(&[]).unwrap().0.options().threads, router_threads(cores()));
+        assert_eq!(
+            lines(&[]).unwrap().0.options().threads,
+            usize::from(router_threads(cores()))
+        );
     }
 
     #[test]
@@ -258,6 +257,64 @@ mod tests {
             (node.config.threads, &router.zone),
             (3, &Some(router::OwnZone::Named("east".to_owned())))
         );
+    }
+
+    #[test]
+    fn a_members_options_override_a_file_and_yield_to_the_arguments() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("memcached.conf");
+        std::fs::write(&file, "-m 32\n-I 2m\n-p 11211\n-l 127.0.0.1\n-t 9\n").unwrap();
+        let with_file = format!("--config {}", file.display());
+        for (args, mebibytes) in [
+            (&[][..], 32),
+            (&["-m", "128"], 128),
+            (&["-m", "128", "--server-args", "-m 256"], 256),
+        ] {
+            let (_, node) = lines(&[&["-t", "3", "--server-args", &with_file], args].concat()).unwrap();
+            let config = node.config;
+            assert_eq!(config.memory_limit_bytes, mebibytes << 20, "{args:?}");
+            assert_eq!(config.item_size_max_bytes, 2 << 20);
+            assert_eq!(config.threads, 3);
+            assert_eq!(config.drain_timeout, SERVER_DRAIN_TIMEOUT);
+            assert_eq!(config.listen, [SocketAddr::from(([10, 0, 0, 1], 11212)).into()]);
+        }
+    }
+
+    #[test]
+    fn further_addresses_follow_that_of_the_member() {
+        let (_, node) = lines(&["--server-args", "-l 127.0.0.1"]).unwrap();
+        let addresses = Vec::from_iter(node.config.listen.iter().map(|listen| listen.address.to_string()));
+        assert_eq!(addresses, ["10.0.0.1:11212", "127.0.0.1:11212"]);
+    }
+
+    #[test]
+    fn the_plain_port_is_off_as_with_the_routers_own_option() {
+        let off = router::Options::read(["router", "-p", "off"]).unwrap();
+        let (proxy, _) = lines(&["-p", "off"]).unwrap();
+        assert_eq!(proxy.options().port, off.port);
+        assert_eq!(proxy.options().listen_sock_fd, off.listen_sock_fd);
+        let (proxy, _) = lines(&["-p", "off", "--router-args", "-p 7"]).unwrap();
+        assert_eq!(proxy.options().port, 7);
+        assert!(proxy.options().listen_sock_fd.is_empty());
+    }
+
+    #[test]
+    fn paths_reach_both_parts_unchanged() {
+        let path = "certs/O=shop, CN=web1.pem";
+        let upstream = "--pem-cert-path up.pem --pem-key-path up.key";
+        let tls = ["--tls-cert", path, "--tls-key", path, "--tls-ca", path];
+        let (proxy, node) = lines(&[&tls[..], &["--router-args", upstream]].concat()).unwrap();
+        let server = node.config.tls.unwrap();
+        assert_eq!(server.chain, Path::new(path));
+        assert_eq!(server.client_certs, cache_node::config::ClientCerts::Require);
+        assert_eq!(proxy.options().tls_cert, Some(path.into()));
+        assert_eq!(proxy.options().tls_upstream_cert, Some("up.pem".into()));
+    }
+
+    #[test]
+    fn a_mistake_in_the_members_options_is_not_blamed_on_the_arguments() {
+        let why = lines(&["-m", "2", "-I", "2m", "--server-args", "-v"]).unwrap_err();
+        assert!(why.starts_with("max-item-size"), "{why}");
     }
 
     #[test]

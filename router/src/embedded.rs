@@ -211,22 +211,22 @@ pub mod internal {
     pub use control::internal::role::Security;
     pub use servers::stream::Stream;
 
-    pub use crate::args::OwnServer;
+    pub use crate::args::{ClientPort, OwnServer, RouterSettings};
     use crate::args::{CommandLine, Host, Options, hints};
     pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
     pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
     use crate::startup;
     use crate::startup::running::{Running, Signals};
 
-    /// A valid command line.
+    /// The options of a member's router.
     #[derive(Debug)]
     pub struct Line(CommandLine);
 
     impl Line {
-        /// `args` are the words after the program's name.
-        pub fn read(args: &[OsString]) -> Result<Self, String> {
+        /// `args` are the words of `--router-args`.
+        pub fn new(settings: RouterSettings, args: &[OsString]) -> Result<Self, String> {
             let args = std::iter::once("router".into()).chain(args.iter().cloned());
-            CommandLine::read(args)
+            CommandLine::read_over(Some(settings), args)
                 .map(Self)
                 .map_err(|error| hints::explain(&error))
         }

@@ -6,7 +6,8 @@ mod flags;
 mod flash;
 mod former;
 mod listen;
-mod settings;
+pub(crate) mod member;
+pub(crate) mod settings;
 mod tls;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

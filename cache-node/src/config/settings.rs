@@ -71,14 +71,14 @@ pub(super) struct Settings {
     ///
     /// Example: -m 1024, or -m 1GiB
     #[arg(short, long, alias = "memory", value_name = "MIB", help_heading = heading::MEMORY)]
-    memory_limit: Option<String>,
+    pub(super) memory_limit: Option<String>,
     /// Largest item, with its key [default: 1m]
     ///
     /// In bytes, or with the unit k, m or g. At most half of -m.
     ///
     /// Example: -I 5m
     #[arg(short = 'I', long, value_name = "SIZE", help_heading = heading::MEMORY)]
-    max_item_size: Option<String>,
+    pub(super) max_item_size: Option<String>,
     /// Memory limit for client connections [default: 1/4 of -m, at least 64MiB]
     ///
     /// With -m above 2 GiB the default is 512MiB, and from 8 GiB on it is 1/16 of -m. In a container, the default is at
@@ -129,7 +129,7 @@ pub(super) struct Settings {
         value_name = "NUM",
         help_heading = heading::NETWORK
     )]
-    conn_limit: Option<i64>,
+    pub(super) conn_limit: Option<i64>,
     /// Requests that one connection may run before it yields to the others [default: 500]
     ///
     /// Example: -R 20
@@ -154,7 +154,7 @@ pub(super) struct Settings {
     ///
     /// Example: -Y /etc/hearth/users
     #[arg(short = 'Y', long, value_name = "FILE", help_heading = heading::SECURITY)]
-    auth_file: Option<PathBuf>,
+    pub(super) auth_file: Option<PathBuf>,
     /// Count requests by key prefix for `stats detail` [default: off]
     ///
     /// The prefix of a key ends at this character. Clients can also start the count with `stats detail on`; the character
@@ -180,7 +180,7 @@ pub(super) struct Settings {
     ///
     /// Example: --ttl-jitter 0
     #[arg(long, value_name = "SHARE", help_heading = heading::MEMORY)]
-    ttl_jitter: Option<String>,
+    pub(super) ttl_jitter: Option<String>,
     /// Direction of --ttl-jitter [default: early]
     ///
     /// `early` only makes TTLs shorter. `symmetric` makes them shorter or longer, so an item can outlive its TTL.
@@ -250,7 +250,7 @@ pub(super) struct Settings {
     /// Example: -t 4
     #[arg(short, long, allow_negative_numbers = true, value_parser = whole_number, value_name = "NUM")]
     #[arg(help_heading = heading::PROCESS)]
-    threads: Option<i64>,
+    pub(super) threads: Option<i64>,
     /// Run as this user [default: no change]
     ///
     /// Only root can change the user. The node does so after it has opened its ports. Takes a name, a number or UID:GID.
@@ -267,7 +267,7 @@ pub(super) struct Settings {
     ///
     /// Example: --drain-timeout 30s
     #[arg(long, value_name = "TIME", help_heading = heading::PROCESS, hide_short_help = true)]
-    drain_timeout: Option<String>,
+    pub(super) drain_timeout: Option<String>,
 
     // The following fields are not parsed by clap here. They are set from separate command line switches, or
     // from options of `-o`.
@@ -308,6 +308,17 @@ pub(super) struct Settings {
     /// The memory limit of the process's control group.
     #[arg(skip)]
     pub(super) container_bytes: Option<u64>,
+    #[arg(skip)]
+    pub(super) parsed: Parsed,
+}
+
+/// Values that `hearth serve` has read from its own command line. The text of the same setting overrides each.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Parsed {
+    pub(super) memory_limit_bytes: Option<u64>,
+    pub(super) item_size_max_bytes: Option<u64>,
+    pub(super) ttl_jitter_permille: Option<u32>,
+    pub(super) drain_timeout: Option<Duration>,
 }
 
 /// Parses an integer for clap, allowing underscores.
@@ -441,23 +452,19 @@ impl Settings {
     /// Validates the memory limit and the two limits that depend on it: item size and connection memory. The
     /// number of threads must already be in `config`.
     fn check_memory(&self, config: &mut Config) -> Result<(), ConfigError> {
-        if let Some(text) = &self.memory_limit {
-            // memcached's -m counts mebibytes when it has no unit.
-            let mebibytes = text.parse::<u64>().map(|mebibytes| format!("{mebibytes}MiB"));
-            let text = mebibytes.as_ref().unwrap_or(text);
-            let bytes = amount::bytes(text).map_err(|why| bad("memory-limit (-m)", why))?;
-            config.memory_limit_bytes = within("memory-limit (-m)", bytes, MEMORY_MIN..=MEMORY_MAX)?;
-        }
-        let asked_item_size = self.max_item_size.is_some();
-        if let Some(text) = &self.max_item_size {
-            // memcached's -I counts bytes when it has no unit.
-            let bytes = text.parse().or_else(|_has_a_unit| amount::bytes(text));
-            let bytes = bytes.map_err(|why| bad("max-item-size (-I)", why))?;
-            config.item_size_max_bytes = within("max-item-size (-I)", bytes, ITEM_MIN..=ITEM_MAX)?;
-        }
+        let memory_limit_bytes = match &self.memory_limit {
+            Some(text) => Some(memory_limit(text).map_err(|why| bad("memory-limit (-m)", why))?),
+            None => self.parsed.memory_limit_bytes,
+        };
+        let asked_item_size = match &self.max_item_size {
+            Some(text) => Some(item_size(text).map_err(|why| bad("max-item-size (-I)", why))?),
+            None => self.parsed.item_size_max_bytes,
+        };
+        config.memory_limit_bytes = memory_limit_bytes.unwrap_or(config.memory_limit_bytes);
+        config.item_size_max_bytes = asked_item_size.unwrap_or(config.item_size_max_bytes);
         let half = config.memory_limit_bytes / 2;
         if config.item_size_max_bytes > half {
-            if asked_item_size {
+            if asked_item_size.is_some() {
                 return Err(bad(
                     "max-item-size (-I)",
                     format!(
@@ -548,6 +555,8 @@ impl Settings {
         }
         if let Some(text) = &self.drain_timeout {
             config.drain_timeout = amount::time(text).map_err(|why| bad("drain-timeout", why))?;
+        } else if let Some(timeout) = self.parsed.drain_timeout {
+            config.drain_timeout = timeout;
         }
         Ok(())
     }
@@ -556,6 +565,8 @@ impl Settings {
     fn check_ttl_jitter(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(text) = &self.ttl_jitter {
             config.ttl_jitter.permille = jitter_share(text).map_err(|why| bad("ttl-jitter", why))?;
+        } else if let Some(permille) = self.parsed.ttl_jitter_permille {
+            config.ttl_jitter.permille = permille;
         }
         if let Some(text) = &self.ttl_jitter_mode {
             config.ttl_jitter.mode = match text.as_str() {
@@ -673,17 +684,31 @@ fn count(what: &str, given: i64, allowed: std::ops::RangeInclusive<usize>) -> Re
 }
 
 fn within(what: &str, given: u64, allowed: std::ops::RangeInclusive<u64>) -> Result<u64, ConfigError> {
+    bytes_in_range(given, allowed).map_err(|why| bad(what, why))
+}
+
+fn bytes_in_range(given: u64, allowed: std::ops::RangeInclusive<u64>) -> Result<u64, String> {
     if allowed.contains(&given) {
         return Ok(given);
     }
-    Err(bad(
-        what,
-        format!(
-            "expected {} to {} bytes, not {given}",
-            allowed.start(),
-            allowed.end()
-        ),
-    ))
+    let low = allowed.start();
+    let high = allowed.end();
+    Err(format!("expected {low} to {high} bytes, not {given}"))
+}
+
+/// Parses the value of `-m` into bytes. Without a unit it counts mebibytes, as in memcached.
+pub fn memory_limit(text: &str) -> Result<u64, String> {
+    let bytes = match text.parse::<u64>() {
+        Ok(mebibytes) => amount::bytes(&format!("{mebibytes}MiB"))?,
+        Err(_has_a_unit) => amount::bytes(text)?,
+    };
+    bytes_in_range(bytes, MEMORY_MIN..=MEMORY_MAX)
+}
+
+/// Parses the value of `-I`. Without a unit it counts bytes, as in memcached.
+pub fn item_size(text: &str) -> Result<u64, String> {
+    let bytes = text.parse().or_else(|_has_a_unit| amount::bytes(text))?;
+    bytes_in_range(bytes, ITEM_MIN..=ITEM_MAX)
 }
 
 /// Parses a TTL jitter such as `10%`, or `0` for none, into thousandths.

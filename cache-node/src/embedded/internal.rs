@@ -9,6 +9,8 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 pub use crate::admin::Reports;
+pub use crate::config::member::{MutualTls, ServerSettings};
+pub use crate::config::settings::{item_size, memory_limit};
 use crate::config::{Additions, Config, Detach, Invocation, container, parse_with_additions};
 pub use crate::net::Link;
 use crate::net::{self, StartError};
@@ -31,7 +33,7 @@ pub fn is_first_hit(item: &Item<'_>) -> bool {
     item.reads() == 0
 }
 
-/// A valid command line.
+/// The checked configuration of a member's server.
 #[derive(Debug)]
 pub struct Line {
     pub config: Config,
@@ -61,11 +63,12 @@ pub enum SavedItems {
 }
 
 impl Line {
-    /// `args` are the words after the program's name. Options that act on the whole process are refused.
-    pub fn read(args: &[OsString]) -> Result<Self, String> {
+    /// `args` are the words of `--server-args`. Options that act on the whole process are refused.
+    pub fn new(settings: &ServerSettings, args: &[OsString]) -> Result<Self, String> {
         let mut additions = Additions::default();
         let args = std::iter::once("cache-node".into()).chain(args.iter().cloned());
-        let invocation = parse_with_additions(args, &mut additions).map_err(|error| error.to_string())?;
+        let invocation =
+            parse_with_additions(args, Some(settings), &mut additions).map_err(|error| error.to_string())?;
         let Invocation::Run {
             config,
             detach,

@@ -119,7 +119,7 @@ const NOT_SAVED: u8 = 1;
 /// Runs the `cache-node` program and returns its exit code. `args` starts with the program name.
 pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut additions = Additions::default();
-    let (config, detach, ignored) = match parse_with_additions(args, &mut additions) {
+    let (config, detach, ignored) = match parse_with_additions(args, None, &mut additions) {
         Ok(Invocation::Run {
             detach: Detach::Asked,
             ..

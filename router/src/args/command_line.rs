@@ -9,6 +9,7 @@ use service::logins::without_login;
 
 use super::log::Format;
 use super::member::Host;
+use super::member_settings::RouterSettings;
 use super::{LOG_FORMAT, NO_PLAIN_PORT, NO_STAGED_WRITES, Options, STRICT, command, mcrouter, values};
 
 /// All options of a router.
@@ -50,23 +51,37 @@ impl From<Options> for CommandLine {
 impl CommandLine {
     /// `args` begin with the program's name, and may contain mcrouter's options.
     pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let args = service::arguments::normalize_with(command(), args, mcrouter::takes_value);
-        Self::read_words(args.clone()).map_err(|error| error_without_logins(&args, error))
+        Self::read_over(None, args)
     }
 
-    fn read_words(mut args: Vec<OsString>) -> Result<Self, clap::Error> {
+    /// Like [`Self::read`]. The settings of a `member` hold for the options that `args` leave out.
+    pub(crate) fn read_over(
+        member: Option<RouterSettings>,
+        args: impl Iterator<Item = OsString>,
+    ) -> Result<Self, clap::Error> {
+        let args = service::arguments::normalize_with(command(), args, mcrouter::takes_value);
+        Self::read_words(member, args.clone()).map_err(|error| error_without_logins(&args, error))
+    }
+
+    fn read_words(member: Option<RouterSettings>, mut args: Vec<OsString>) -> Result<Self, clap::Error> {
         let mut translated = mcrouter::McrouterArgs::default();
         let words = args.iter().skip(1).map(|arg| arg.to_str().map(str::to_owned));
         // Only paths can be invalid UTF-8. mcrouter's options are always UTF-8.
         if let Some(words) = words.collect::<Option<Vec<String>>>() {
             translated = mcrouter::translate(words)
                 .map_err(|why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why))?;
+            if member.as_ref().is_some_and(|member| member.tls_cert.is_some()) {
+                translated.keep_certificate_for_clients();
+            }
             args.truncate(1);
             args.extend(translated.args.iter().map(OsString::from));
         }
         let matches = command().try_get_matches_from(args)?;
         let mut options = Options::from_arg_matches(&matches)?;
         options.notes = translated.notes;
+        if let Some(member) = member {
+            member.fill(&mut options, &matches);
+        }
         if matches
             .get_raw("port")
             .into_iter()
@@ -115,6 +130,6 @@ fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
     if hidden == args {
         return error;
     }
-    let again = CommandLine::read_words(hidden).err();
+    let again = CommandLine::read_words(None, hidden).err();
     again.unwrap_or_else(|| clap::Error::new(error.kind()))
 }

@@ -8,6 +8,7 @@ pub(crate) mod log;
 mod logins;
 mod mcrouter;
 mod member;
+mod member_settings;
 mod values;
 pub(crate) mod warnings;
 mod zone;
@@ -26,6 +27,7 @@ pub use coordinator::Coordinator;
 use invalidation::SyncPolicy;
 pub(crate) use member::Host;
 pub use member::OwnServer;
+pub use member_settings::{ClientPort, RouterSettings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};
@@ -40,6 +42,8 @@ pub use zone::OwnZone;
 pub(crate) const DNS_PORT: u16 = 53;
 /// Maximum number of connections from one worker to one server.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
+/// The default of `--conn-limit`.
+pub(crate) const CLIENTS_BY_DEFAULT: usize = 65_536;
 /// The most copies that a pool keeps of each key.
 pub(crate) const REPLICAS_MAX: usize = 16;
 
@@ -707,7 +711,7 @@ pub struct Options {
     /// The router closes further clients with an error.
     ///
     /// Example: --conn-limit 10000
-    #[arg(long, default_value_t = 65_536, value_name = "N", help_heading = heading::LIMITS, hide_short_help = true)]
+    #[arg(long, default_value_t = CLIENTS_BY_DEFAULT, value_name = "N", help_heading = heading::LIMITS, hide_short_help = true)]
     pub conn_limit: usize,
     /// Memory limit for client connections
     ///

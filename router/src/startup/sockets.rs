@@ -5,15 +5,17 @@ use std::os::unix::net::UnixListener;
 
 use service::listen::or_ipv4;
 use socket2::{Domain, Socket, Type};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::error::StartError;
-use crate::args::Options;
+use crate::args::{CLIENTS_BY_DEFAULT, Options};
 use crate::net::inherited;
 use crate::worker::listener::{self, Listeners, Place};
 
 /// File descriptors reserved for logs, listeners, the state directory and the admin server.
 const OTHER_FILES: u64 = 128;
+/// memcached's default limit. Whoever has set no limit, and gets this many clients, needs no warning.
+const AMPLE_CLIENTS: usize = 1024;
 
 /// The client limit, given the requested limit `asked` and the open file limit `files`. A quarter is reserved
 /// for server connections: an extra client only gets an error, but a failed connect marks a server down.
@@ -30,7 +32,12 @@ pub(crate) fn raise_file_limit(options: &mut Options, other_files: u64) -> impl 
     let clients = clients_max(asked, files.saturating_sub(other_files));
     options.conn_limit = clients;
     move || {
-        if clients < asked {
+        if clients < asked && clients >= AMPLE_CLIENTS && asked == CLIENTS_BY_DEFAULT {
+            info!(
+                clients,
+                files, "the limit of open files sets the limit of clients"
+            );
+        } else if clients < asked {
             warn!(
                 asked,
                 clients,

@@ -8,6 +8,7 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use service::mistake::mistake;
 
+use super::member::ServerSettings;
 use super::settings::{Additions, Settings, heading};
 use super::{Config, ConfigError};
 use file::File;
@@ -52,12 +53,14 @@ pub enum Detach {
 
 /// Parses the command line, which starts with the program name, and the configuration file if one is named.
 pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
-    parse_with_additions(args, &mut Additions::default())
+    parse_with_additions(args, None, &mut Additions::default())
 }
 
-/// Like [`parse_args`], and also writes the settings that [`Config`] lacks to `additions`.
+/// Like [`parse_args`], and also writes the settings that [`Config`] lacks to `additions`. The server of a `member`
+/// also has the settings of `hearth serve`.
 pub(crate) fn parse_with_additions(
     args: impl IntoIterator<Item = OsString>,
+    member: Option<&ServerSettings>,
     additions: &mut Additions,
 ) -> Result<Invocation, ConfigError> {
     let args = service::arguments::normalize(Flags::command(), args);
@@ -86,7 +89,13 @@ pub(crate) fn parse_with_additions(
         (false, true) => Detach::Asked,
         (false, false) => Detach::No,
     };
+    if let Some(member) = member {
+        member.override_file(&mut settings);
+    }
     let mut settings = flags.over(settings, &given, &mut ignored)?;
+    if let Some(member) = member {
+        member.add_address(&mut settings);
+    }
     if let Some(path) = settings.persist.take() {
         let option = flags
             .settings

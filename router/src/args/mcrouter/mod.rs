@@ -27,6 +27,12 @@ pub(super) struct McrouterArgs {
 /// Times without a unit that were probably meant as seconds.
 const LIKE_SECONDS: std::ops::RangeInclusive<u32> = 1..=30;
 
+/// An option of mcrouter, ours for all connections, and ours for the connections to servers.
+const CERTIFICATE_OPTIONS: [(&str, &str, &str); 2] = [
+    ("--pem-cert-path", "--tls-cert", "--tls-upstream-cert"),
+    ("--pem-key-path", "--tls-key", "--tls-upstream-key"),
+];
+
 /// Begins the note that has the value of `--probe-timeout-initial`.
 const FIRST_PROBE: &str = "a server that is marked down gets its first probe after ";
 
@@ -265,19 +271,26 @@ impl McrouterArgs {
     /// If `--server-pem-…` sets the certificate for clients, `--pem-…` applies only to connections to
     /// servers. Otherwise it applies to both.
     fn split_certificate_options(&mut self) {
-        for (theirs, both, servers) in [
-            ("--pem-cert-path", "--tls-cert", "--tls-upstream-cert"),
-            ("--pem-key-path", "--tls-key", "--tls-upstream-key"),
-        ] {
-            if !self.args.iter().any(|arg| arg == both) {
-                continue;
+        for (theirs, both, servers) in CERTIFICATE_OPTIONS {
+            if self.args.iter().any(|arg| arg == both) {
+                self.rename(theirs, servers);
             }
-            for arg in &mut self.args {
-                if arg == theirs {
-                    servers.clone_into(arg);
-                } else if let Some(path) = arg.strip_prefix(theirs).and_then(|rest| rest.strip_prefix('=')) {
-                    *arg = format!("{servers}={path}");
-                }
+        }
+    }
+
+    /// Applies `--pem-…` only to connections to servers, because `hearth serve` has set the certificate for clients.
+    pub(super) fn keep_certificate_for_clients(&mut self) {
+        for (theirs, _, servers) in CERTIFICATE_OPTIONS {
+            self.rename(theirs, servers);
+        }
+    }
+
+    fn rename(&mut self, theirs: &str, ours: &str) {
+        for arg in &mut self.args {
+            if arg == theirs {
+                ours.clone_into(arg);
+            } else if let Some(path) = arg.strip_prefix(theirs).and_then(|rest| rest.strip_prefix('=')) {
+                *arg = format!("{ours}={path}");
             }
         }
     }
