@@ -106,8 +106,13 @@ pub(crate) fn in_shared_memory(state: &Path, item_bytes: u64) -> Result<PathBuf,
     }
     // Items of an earlier start would only take memory, and be stale at the next one.
     fs::remove_dir_all(&path).map_err(failed)?;
+    let loss = if blocks > 0 {
+        ". The items of the last start are deleted"
+    } else {
+        ""
+    };
     Err(format!(
-        "{SHARED_MEMORY} has room for {} MiB, and the items need {} MiB",
+        "{SHARED_MEMORY} has room for {} MiB, and the items need {} MiB{loss}",
         room_bytes >> 20,
         needed_bytes.div_ceil(1 << 20)
     ))

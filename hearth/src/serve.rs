@@ -301,7 +301,7 @@ impl<'o> Prepared<'o> {
             match directories::in_shared_memory(&self.state, line.config.memory_limit_bytes) {
                 Ok(path) => line.config.persist = Some(path),
                 Err(why) => warn!(
-                    "items will not outlast a restart, because {why}. Enlarge it, or name a directory with --persist"
+                    "items will not outlast a restart, because {why}. Enlarge /dev/shm, or name a directory with --persist"
                 ),
             }
         }

@@ -105,10 +105,11 @@ impl Held {
 
     pub(super) fn summary(&self) -> String {
         format!(
-            "{} full: {} {} items in {}, each counted once",
+            "{} full: {} {} {} in {}, each counted once",
             percent(self.full),
             if self.is_lower_limit { "at least" } else { "about" },
             count(self.items),
+            if self.items == 1 { "item" } else { "items" },
             bytes(self.bytes)
         )
     }
