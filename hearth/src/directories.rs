@@ -123,7 +123,20 @@ mod tests {
     use std::fs::{self, File};
     use std::path::Path;
 
-    use super::{lock, remove_unused, state};
+    use super::{default_for_items, in_shared_memory, lock, remove_unused, state};
+
+    #[test]
+    fn too_little_shared_memory_names_the_loss_of_saved_items() {
+        let state = tempfile::tempdir().unwrap();
+        let too_much = u64::MAX / 2;
+        let without_items = in_shared_memory(state.path(), too_much).unwrap_err();
+        assert!(!without_items.contains("deleted"), "{without_items}");
+        let items = in_shared_memory(state.path(), 0).unwrap();
+        fs::write(items.join("shard-0"), "items").unwrap();
+        let with_items = in_shared_memory(state.path(), too_much).unwrap_err();
+        assert!(with_items.contains("deleted"), "{with_items}");
+        assert!(!default_for_items(state.path()).exists());
+    }
 
     #[test]
     fn former_items_stay_only_if_they_are_named_in_use_or_behind_a_link() {

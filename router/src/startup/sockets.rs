@@ -24,6 +24,15 @@ fn clients_max(asked: usize, files: u64) -> usize {
     asked.min(usize::try_from(clients.max(1)).unwrap_or(usize::MAX))
 }
 
+/// Whether a limit of `clients` deserves a warning, if the option has `asked` for another.
+fn lacks_clients(asked: usize, clients: usize) -> bool {
+    if asked == CLIENTS_BY_DEFAULT {
+        clients < AMPLE_CLIENTS
+    } else {
+        clients < asked
+    }
+}
+
 /// Raises the open file limit, and lowers the client limit if that is not enough. Returns a closure that logs
 /// the warning later, so that it does not precede a startup error. The server of a member needs `other_files`.
 pub(crate) fn raise_file_limit(options: &mut Options, other_files: u64) -> impl FnOnce() + use<> {
@@ -32,17 +41,17 @@ pub(crate) fn raise_file_limit(options: &mut Options, other_files: u64) -> impl 
     let clients = clients_max(asked, files.saturating_sub(other_files));
     options.conn_limit = clients;
     move || {
-        if clients < asked && clients >= AMPLE_CLIENTS && asked == CLIENTS_BY_DEFAULT {
-            info!(
-                clients,
-                files, "the limit of open files sets the limit of clients"
-            );
-        } else if clients < asked {
+        if lacks_clients(asked, clients) {
             warn!(
                 asked,
                 clients,
                 files,
                 "the limit of open files allows fewer clients than --conn-limit: raise it with `ulimit -n` or LimitNOFILE"
+            );
+        } else if clients < asked {
+            info!(
+                clients,
+                files, "the limit of open files sets the limit of clients"
             );
         }
     }
@@ -153,6 +162,23 @@ mod tests {
             (65_536, 100, 1),
         ] {
             assert_eq!(clients_max(asked, files), clients, "{asked} of {files}");
+        }
+    }
+
+    #[test]
+    fn the_default_limit_warns_only_if_memcached_would_take_more_clients() {
+        for (asked, files, warns) in [
+            (super::CLIENTS_BY_DEFAULT, 20_000, false),
+            (super::CLIENTS_BY_DEFAULT, 1024, true),
+            (30_000, 20_000, true),
+            (500, 1024, false),
+        ] {
+            let clients = super::clients_max(asked, files);
+            assert_eq!(
+                super::lacks_clients(asked, clients),
+                warns,
+                "{asked} with {files} files"
+            );
         }
     }
 }
