@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # What shell scripts share: a folder that goes away, programs that end with the script, and a wait with an end.
 folder=$(mktemp -d)
 # Some programs read their files as a user of their own.
@@ -31,6 +32,7 @@ until_says() { # until_says WHAT EXPECTED COMMAND…
 }
 
 # A request to memcached's port. In a shell of its own: a server that hangs up ends that one alone.
+# shellcheck disable=SC2154 # The script that sources this file sets host and port.
 ask() ( # ask LINE…: prints the answer
   exec 3<>"/dev/tcp/$host/$port" && printf '%s\r\n' "$@" quit >&3 && tr -d '\r' <&3
 )
