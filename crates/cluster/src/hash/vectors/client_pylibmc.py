@@ -10,9 +10,8 @@ Format as twemproxy.jsonl, whose loopback listeners this borrows.
 import json
 import threading
 
-import pylibmc
-
 import keys
+import pylibmc  # type: ignore[import-not-found]
 import twemproxy
 
 BEHAVIOURS = [
@@ -25,12 +24,12 @@ BEHAVIOURS = [
 ]
 
 
-def main():
+def main() -> None:
     for index, address in enumerate(twemproxy.HOSTS):
         listener = twemproxy.Listener(address, twemproxy.Backend)
         listener.index = index
         threading.Thread(target=listener.serve_forever, daemon=True).start()
-    names = ["%s:%d" % address for address in twemproxy.HOSTS]
+    names = [f"{host}:{port}" for host, port in twemproxy.HOSTS]
     for hash_name, behaviours in BEHAVIOURS:
         client = pylibmc.Client(names, behaviors=behaviours)
         twemproxy.seen.clear()

@@ -11,27 +11,31 @@ servers that do not have them. Lines {"hash", "servers", "keys", "picks"}, serve
 import bisect
 import json
 import math
-
-import xxhash
+from collections.abc import Callable
+from typing import Any
 
 import keys
+import xxhash  # type: ignore[import-not-found]
 
 MASK = (1 << 64) - 1
+# Each server is [name, weight].
+Servers = list[list[Any]]
+Owner = Callable[[bytes], int]
 
 
-def mix(x):
+def mix(x: int) -> int:
     x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & MASK
     x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & MASK
     return x ^ (x >> 31)
 
 
-def rendezvous(servers):
+def rendezvous(servers: Servers) -> Owner:
     seeds = [xxhash.xxh3_64_intdigest(name.encode()) for name, _ in servers]
 
-    def owner(key):
+    def owner(key: bytes) -> int:
         hashed = xxhash.xxh3_64_intdigest(key)
         times = []
-        for index, (seed, (_, weight)) in enumerate(zip(seeds, servers)):
+        for index, (seed, (_, weight)) in enumerate(zip(seeds, servers, strict=True)):
             draw = mix(hashed ^ seed)
             if weight > 0:
                 times.append((-math.log(((draw >> 12) + 0.5) / 2**52) / weight, -draw, index))
@@ -40,8 +44,8 @@ def rendezvous(servers):
     return owner
 
 
-def ring(points_of_one):
-    def build(servers):
+def ring(points_of_one: int) -> Callable[[Servers], Owner]:
+    def build(servers: Servers) -> Owner:
         points = []
         for index, (name, weight) in enumerate(servers):
             state = xxhash.xxh3_64_intdigest(name.encode())
@@ -52,7 +56,7 @@ def ring(points_of_one):
         points.sort()
         positions = [position for position, _ in points]
 
-        def owner(key):
+        def owner(key: bytes) -> int:
             at = bisect.bisect_left(positions, xxhash.xxh3_64_intdigest(key))
             return points[at % len(points)][1]
 
@@ -61,25 +65,25 @@ def ring(points_of_one):
     return build
 
 
-def jump(servers):
-    def owner(key):
-        key = xxhash.xxh3_64_intdigest(key)
+def jump(servers: Servers) -> Owner:
+    def owner(key: bytes) -> int:
+        state = xxhash.xxh3_64_intdigest(key)
         bucket, following = -1, 0
         while following < len(servers):
             bucket = following
-            key = (key * 2862933555777941757 + 1) & MASK
-            following = int((bucket + 1) * ((1 << 31) / ((key >> 33) + 1)))
+            state = (state * 2862933555777941757 + 1) & MASK
+            following = int((bucket + 1) * ((1 << 31) / ((state >> 33) + 1)))
         return bucket
 
     return owner
 
 
-def even(count):
-    return [["n%d" % n, 1] for n in range(1, count + 1)]
+def even(count: int) -> Servers:
+    return [[f"n{n}", 1] for n in range(1, count + 1)]
 
 
-ADDRESSES = [["10.0.0.%d:11211" % n, 1] for n in range(1, 9)]
-WEIGHTED = [["big", 4], ["half", 0.5], ["drained", 0], ["one", 1], ["third", 0.3], ["heavy", 1024]]
+ADDRESSES: Servers = [[f"10.0.0.{n}:11211", 1] for n in range(1, 9)]
+WEIGHTED: Servers = [["big", 4], ["half", 0.5], ["drained", 0], ["one", 1], ["third", 0.3], ["heavy", 1024]]
 
 for hash_name, build in [("rendezvous", rendezvous), ("ring", ring(160)), ("ring:40", ring(40)), ("jump", jump)]:
     for servers in [even(1), even(2), even(4), even(5), even(16), ADDRESSES, WEIGHTED]:

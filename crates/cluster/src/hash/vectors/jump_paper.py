@@ -9,7 +9,7 @@ Lines {"buckets", "keys", "picks"}: the bucket of each 64-bit key.
 
 import json
 
-import jump as reference
+import jump as reference  # type: ignore[import-not-found]
 
 KEYS = [(number * 0x9E3779B97F4A7C15 + 1) & 0xFFFFFFFFFFFFFFFF for number in range(200)] + list(range(56))
 

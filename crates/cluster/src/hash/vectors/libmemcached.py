@@ -12,6 +12,7 @@ of keys.py, and of what length.
 import ctypes
 import json
 import sys
+from typing import Any
 
 import keys
 
@@ -32,13 +33,13 @@ KETAMA_SPY = 4
 HASHES = {"one_at_a_time": 0, "md5": 1, "crc32": 2, "fnv1_64": 3, "fnv1a_64": 4, "fnv1_32": 5, "fnv1a_32": 6,
           "murmur": 8, "jenkins": 9, "murmur3": 10}  # 7, hsieh, is not compiled into Debian's build
 
-EVEN = [["10.0.1.%d" % n, 11211, 1] for n in range(1, 6)]
+EVEN = [[f"10.0.1.{n}", 11211, 1] for n in range(1, 6)]
 PORTS = [["127.0.0.1", 11211 + n, 1] for n in range(8)]
 MIXED = [["10.0.1.1", 11211, 1], ["10.0.1.2", 11311, 2], ["10.0.1.3", 11411, 5], ["cache-4.internal", 11211, 3],
          ["cache-5.internal", 21211, 7]]
 
 
-def picks(behaviours, servers, key_list):
+def picks(behaviours: list[tuple[int, int]], servers: list[list[Any]], key_list: list[bytes]) -> list[int]:
     memc = LIBRARY.memcached_create(None)
     for behaviour, value in behaviours:
         assert LIBRARY.memcached_behavior_set(memc, behaviour, value) == 0, (behaviour, value)
@@ -49,11 +50,11 @@ def picks(behaviours, servers, key_list):
     return answer
 
 
-def line(**fields):
+def line(**fields: object) -> None:
     print(json.dumps(fields, separators=(",", ":")))
 
 
-def main():
+def main() -> None:
     print("libmemcached", LIBRARY.memcached_lib_version().decode(), file=sys.stderr)
     for name, number in HASHES.items():
         for list_name, key_list in [("user", keys.user(8)), ("utf8", keys.utf8(16)), ("lengths", keys.lengths())]:

@@ -9,9 +9,8 @@ Lines {"seed", "keys", "values"}: the 32-bit hash of each key of the named list 
 
 import json
 
-import spookyhash
-
 import keys
+import spookyhash  # type: ignore[import-not-found]
 
 for seed in [0, 1, 0xFACE2014, 0xFFFFFFFF]:
     values = [spookyhash.hash32(key, seed) for key in keys.lengths()]

@@ -15,31 +15,34 @@ import signal
 import socket
 import socketserver
 import subprocess
-import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator, Sequence
 
 import keys
 
 HASHES = ["one_at_a_time", "md5", "crc16", "crc32", "crc32a", "fnv1_64", "fnv1a_64", "fnv1_32", "fnv1a_32", "hsieh",
           "murmur", "jenkins"]
 # Addresses are written into point names, so they are fixed; an unusual corner of 127/8 keeps them free.
-HOSTS = [("127.83.11.%d" % n, 11211) for n in range(1, 4)] + [("127.83.11.%d" % n, 21000 + n) for n in range(4, 8)]
+HOSTS = [(f"127.83.11.{n}", 11211) for n in range(1, 4)] + [(f"127.83.11.{n}", 21000 + n) for n in range(4, 8)]
 PROXY_HOST, PROXY_PORT, STATS_PORT = "127.83.12.1", 23000, 22999
 
+Servers = Sequence[tuple[int, str | None]]
 # (label of the servers, weight and given name of each): a server without a name is placed by its address.
-EVEN = [(1, None)] * 7
-WEIGHTED = [(1, None), (2, None), (5, None), (3, None), (1, None), (7, None), (4, None)]
+EVEN: Servers = [(1, None)] * 7
+WEIGHTED: Servers = [(1, None), (2, None), (5, None), (3, None), (1, None), (7, None), (4, None)]
 NAMED = [(1, "alpha"), (1, "beta"), (1, "gamma"), (1, "delta"), (1, "epsilon"), (1, "zeta"), (1, "eta")]
-NAMED_WEIGHTED = [(weight, name) for (weight, _), (_, name) in zip(WEIGHTED, NAMED)]
+NAMED_WEIGHTED = [(weight, name) for (weight, _), (_, name) in zip(WEIGHTED, NAMED, strict=True)]
 NAMED_FOUR = NAMED[:4]
 
-seen = []  # indices of the servers that were asked, in order
+seen: list[int] = []  # indices of the servers that were asked, in order
 
 
 class Backend(socketserver.StreamRequestHandler):
-    def handle(self):
+    server: "Listener"
+
+    def handle(self) -> None:
         for command in self.rfile:
             if command == b"quit\r\n":
                 return
@@ -51,28 +54,29 @@ class Backend(socketserver.StreamRequestHandler):
 class Listener(socketserver.ThreadingTCPServer):
     allow_reuse_address = True
     daemon_threads = True
+    index: int
 
 
-def pools():
+def pools() -> Iterator[tuple[str, str, str, Servers]]:
     for distribution, scheme in [("ketama", "ketama-twemproxy"), ("modula", "modulo-twemproxy")]:
         for hash_name in HASHES:
             for servers in [EVEN, WEIGHTED]:
-                yield distribution, hash_name, "%s:%s" % (scheme, hash_name), servers
+                yield distribution, hash_name, f"{scheme}:{hash_name}", servers
         for servers in [NAMED, NAMED_WEIGHTED, NAMED_FOUR]:
             yield distribution, "fnv1a_64", scheme, servers
 
 
-def config():
+def config() -> str:
     text = []
     for number, (distribution, hash_name, _, servers) in enumerate(pools()):
-        text += ["pool%d:" % number, "  listen: %s:%d" % (PROXY_HOST, PROXY_PORT + number), "  hash: " + hash_name,
+        text += [f"pool{number}:", f"  listen: {PROXY_HOST}:{PROXY_PORT + number}", "  hash: " + hash_name,
                  "  distribution: " + distribution, "  auto_eject_hosts: false", "  timeout: 5000", "  servers:"]
-        for (host, port), (weight, name) in zip(HOSTS, servers):
-            text.append("   - %s:%d:%d%s" % (host, port, weight, " " + name if name else ""))
+        for (host, port), (weight, name) in zip(HOSTS, servers, strict=False):
+            text.append(f"   - {host}:{port}:{weight}" + (" " + name if name else ""))
     return "\n".join(text) + "\n"
 
 
-def connect(address, deadline=10.0):
+def connect(address: tuple[str, int], deadline: float = 10.0) -> socket.socket:
     """Nutcracker listens a moment after it starts."""
     end = time.monotonic() + deadline
     while True:
@@ -84,7 +88,7 @@ def connect(address, deadline=10.0):
             time.sleep(0.05)
 
 
-def ask(number, key_list):
+def ask(number: int, key_list: list[bytes]) -> list[int]:
     """The server each key went to. One key at a time, so that what is seen next is the answer."""
     seen.clear()
     with connect((PROXY_HOST, PROXY_PORT + number)) as client:
@@ -96,7 +100,7 @@ def ask(number, key_list):
     return list(seen)
 
 
-def main():
+def main() -> None:
     for index, address in enumerate(HOSTS):
         listener = Listener(address, Backend)
         listener.index = index
@@ -109,7 +113,7 @@ def main():
                                   os.path.join(folder, "pid")], stderr=subprocess.DEVNULL)
         try:
             for number, (_, _, scheme, servers) in enumerate(pools()):
-                placed_by = [[name or "%s:%d" % address, weight] for address, (weight, name) in zip(HOSTS, servers)]
+                placed_by = [[name or f"{host}:{port}", weight] for (host, port), (weight, name) in zip(HOSTS, servers, strict=False)]
                 for list_name, key_list in [("user", keys.user(200)), ("utf8", keys.utf8(50))]:
                     line = {"hash": scheme, "servers": placed_by, "keys": list_name, "picks": ask(number, key_list)}
                     print(json.dumps(line, separators=(",", ":")))
@@ -123,4 +127,4 @@ def main():
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()
