@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -151,13 +151,13 @@ class Backend(Protocol):
 class Server:
     """One process under measurement. Core 0 is the servers', core 1 the client's and the backends'."""
 
-    def __init__(self, name: str, argv: Sequence[str], port: int, core: int = 0, wrap: Sequence[str] = ()) -> None:
+    def __init__(self, name: str, argv: Sequence[str], port: int, core: int | None = 0, wrap: Sequence[str] = ()) -> None:
         self.name, self.argv, self.port = name, argv, port
         # The servers whose CPU time counts as that of this proxy.
         self.behind: Sequence[Server] = ()
         cores = os.sched_getaffinity(0)
         # Where there is only one core, everything shares it.
-        self.core = {core} if core in cores and len(cores) > 1 else cores
+        self.core = {core} if core is not None and core in cores and len(cores) > 1 else cores
         self.log = tempfile.TemporaryFile()
         self.process = subprocess.Popen(
             [*wrap, *argv],
@@ -171,10 +171,10 @@ class Server:
         self.wait_ready(120 if wrap else 20)
 
     @property
-    def pid(self):
+    def pid(self) -> int:
         return self.process.pid
 
-    def wait_ready(self, seconds):
+    def wait_ready(self, seconds: float) -> None:
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             if self.process.poll() is not None:
@@ -192,7 +192,7 @@ class Server:
         self.log.seek(0)
         sys.exit(f"{self.name} did not start: {self.log.read().decode(errors='replace')[-2000:]}")
 
-    def target(self):
+    def target(self) -> str:
         return f"{self.name}=127.0.0.1:{self.port}," + ",".join(str(server.pid) for server in [self, *self.behind])
 
     def rss(self) -> int:
@@ -210,13 +210,15 @@ class Server:
                 self.process.wait()
 
 
-def cache_node(name: str = "cache-node", memory: int = 1024, core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
+def cache_node(
+    name: str = "cache-node", memory: int = 1024, core: int | None = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()
+) -> Server:
     port = free_port()
     argv = [ours("cache-node"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "-m", str(memory), "-c", "20000", *args]
     return Server(name, argv, port, core, wrap)
 
 
-def memcached(name: str, path: str, memory: int = 1024, core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
+def memcached(name: str, path: str, memory: int = 1024, core: int | None = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     user = ["-u", "root"] if os.getuid() == 0 else []
     # -R 100: with the default of 20 a pipeline of 32 is answered in two parts, to memcached's loss.
@@ -224,13 +226,13 @@ def memcached(name: str, path: str, memory: int = 1024, core: int = 0, wrap: Seq
     return Server(name, [*argv, *user, *args], port, core, wrap)
 
 
-def pogocache(path: str, memory: str = "1gb", core: int = 0) -> Server:
+def pogocache(path: str, memory: str = "1gb", core: int | None = 0) -> Server:
     port = free_port()
     argv = [path, "-h", "127.0.0.1", "-p", str(port), "--threads", "1", "--maxmemory", memory, "--maxconns", "20000"]
     return Server("pogocache", argv, port, core)
 
 
-def threads(args):
+def threads(args: Sequence[str]) -> tuple[str, ...]:
     """One worker, unless `args` say otherwise."""
     return () if "-t" in args else ("-t", "1")
 
@@ -239,21 +241,21 @@ def named(backends: Sequence[Backend]) -> list[str]:
     return [f"n{index}=127.0.0.1:{backend.port}" for index, backend in enumerate(backends)]
 
 
-def router(backends: Sequence[Backend], core: int = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
+def router(backends: Sequence[Backend], core: int | None = 0, wrap: Sequence[str] = (), args: Sequence[str] = ()) -> Server:
     port = free_port()
     servers = ",".join(named(backends))
     argv = [ours("router"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "--sharded", servers, *args]
     return Server("router", argv, port, core, wrap)
 
 
-def router_by(config, name="router", core=0, args=()):
+def router_by(config: str | Path, name: str = "router", core: int | None = 0, args: Sequence[str] = ()) -> Server:
     """A router over the configuration file `config`."""
     port = free_port()
     argv = [ours("router"), "-l", "127.0.0.1", "-p", str(port), *threads(args), "-c", str(config), *args]
     return Server(name, argv, port, core)
 
 
-def nutcracker(path: str, backends: Sequence[Backend], core: int = 0, wrap: Sequence[str] = (), timeout_ms: int = 0) -> Server:
+def nutcracker(path: str, backends: Sequence[Backend], core: int | None = 0, wrap: Sequence[str] = (), timeout_ms: int = 0) -> Server:
     port = free_port()
     config = tempfile.NamedTemporaryFile("w", suffix=".yml", delete=False)
     config.write(f"pool:\n  listen: 127.0.0.1:{port}\n  hash: fnv1a_64\n  distribution: ketama\n  preconnect: true\n")
@@ -285,7 +287,7 @@ end
 """
 
 
-def memcached_proxy(path: str, backends: Sequence[Backend], core: int = 0) -> Server:
+def memcached_proxy(path: str, backends: Sequence[Backend], core: int | None = 0) -> Server:
     """memcached's built-in proxy; needs a memcached built with --enable-proxy."""
     config = tempfile.NamedTemporaryFile("w", suffix=".lua", delete=False)
     config.write(MEMCACHED_PROXY_LUA.format(ports=", ".join(str(backend.port) for backend in backends)))
@@ -308,7 +310,7 @@ def allow_open_files(wanted: int) -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def memory_of_connections(server, count, request, end):
+def memory_of_connections(server: Server, count: int, request: bytes, end: bytes) -> tuple[int, float]:
     """RSS before, and bytes of RSS that each of `count` connections adds once it has been served and is idle."""
     idle = server.rss()
     held = []
@@ -333,7 +335,7 @@ def bench(
     flags: Sequence[str],
     shape: Sequence[str] = SHAPE,
     lag_allowed: bool = False,
-    cores: frozenset[int] = frozenset({1}),
+    cores: Set[int] = frozenset({1}),
 ) -> dict[str, Any]:
     """Drives `servers` in alternating slices from `cores`; the figures as loadtest writes them.
 
@@ -347,7 +349,7 @@ def bench(
         done = subprocess.run(argv, capture_output=True, text=True, preexec_fn=lambda: os.sched_setaffinity(0, client))
         if done.returncode not in ((0, 3) if lag_allowed else (0,)):
             sys.exit(f"{' '.join(argv)}: exit {done.returncode}\n{done.stdout}{done.stderr}")
-        figures = json.loads(Path(out.name).read_text())
+        figures: dict[str, Any] = json.loads(Path(out.name).read_text())
     for target in figures["targets"]:
         for fault in ("errors", "timeouts", "mismatches"):
             if target[fault]:
@@ -415,6 +417,8 @@ def table(title: str, header: Sequence[str], rows: Sequence[Sequence[object]]) -
     lines = [[cell.strip("*") for cell in row] for row in lines]
     widths = [max(len(row[column]) for row in lines) for column in range(len(header))]
     for row in lines:
-        cells = [cell.ljust(width) if column == 0 else cell.rjust(width) for column, (cell, width) in enumerate(zip(row, widths))]
+        cells = [
+            cell.ljust(width) if column == 0 else cell.rjust(width) for column, (cell, width) in enumerate(zip(row, widths, strict=False))
+        ]
         print("  ".join(cells).rstrip())
     sys.stdout.flush()
