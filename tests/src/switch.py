@@ -18,11 +18,13 @@ SOL_PACKET, PACKET_VNET_HDR, PACKET_OUTGOING = 263, 15, 4
 ETH_P_ALL = 3
 FRAME_MAX = 1 << 17
 
-ports, delays = {}, {}
-under_way, order = [], itertools.count()
+ports: dict[str, socket.socket] = {}
+delays: dict[str, float | None] = {}
+under_way: list[tuple[float, int, str, bytes]] = []
+order = itertools.count()
 
 
-def port(name):
+def port(name: str) -> socket.socket:
     if name not in ports:
         ports[name] = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL))
         ports[name].setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)
@@ -30,21 +32,22 @@ def port(name):
     return ports[name]
 
 
-def take(name):
+def take(name: str) -> None:
     try:
         frame, source = ports[name].recvfrom(FRAME_MAX)
     except OSError:
         return  # The machine has gone.
-    if source[2] == PACKET_OUTGOING or delays[name] is None:
+    if source[2] == PACKET_OUTGOING or (own_delay := delays[name]) is None:
         return
     for other, delay in delays.items():
         if other != name and delay is not None:
-            heapq.heappush(under_way, (time.monotonic() + delays[name] + delay, next(order), other, frame))
+            heapq.heappush(under_way, (time.monotonic() + own_delay + delay, next(order), other, frame))
 
 
 while True:
     wait = max(0, under_way[0][0] - time.monotonic()) if under_way else None
-    readable = select.select([0, *ports.values()], [], [], wait)[0]
+    watched: list[int | socket.socket] = [0, *ports.values()]
+    readable = select.select(watched, [], [], wait)[0]
     for name in [name for name, port in ports.items() if port in readable]:
         take(name)
     while under_way and under_way[0][0] <= time.monotonic():

@@ -5,12 +5,11 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
+import aiomcache  # type: ignore[import-not-found]
+from checks import Checks, address  # type: ignore[import-not-found]
 
-import aiomcache
 
-
-async def main():
+async def main() -> None:
     c = Checks("aiomcache")
     m = aiomcache.Client(*address(), pool_size=2)
     c.that("flush_all", await m.flush_all(), None)

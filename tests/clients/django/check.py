@@ -4,12 +4,11 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
+import django  # type: ignore[import-not-found]
+from checks import Checks, address  # type: ignore[import-not-found]
+from django.conf import settings  # type: ignore[import-not-found]
 
-import django
-from django.conf import settings
-
-server = "%s:%d" % address()
+server = "{}:{}".format(*address())
 backends = "django.core.cache.backends.memcached."
 settings.configure(
     CACHES={
@@ -28,8 +27,9 @@ settings.configure(
     SECRET_KEY="of a test",
 )
 django.setup()
-from django.contrib.sessions.backends.cache import SessionStore
-from django.core.cache import caches
+# These imports come after the settings are made.
+from django.contrib.sessions.backends.cache import SessionStore  # type: ignore[import-not-found]  # noqa: E402
+from django.core.cache import caches  # type: ignore[import-not-found]  # noqa: E402
 
 c = Checks("django")
 for name in ["pymemcache", "pylibmc", "sentry"]:

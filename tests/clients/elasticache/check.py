@@ -4,12 +4,11 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
-
-from django_elastipymemcache.client import AWSElastiCacheClient
+from checks import Checks, address  # type: ignore[import-not-found]
+from django_elastipymemcache.client import AWSElastiCacheClient  # type: ignore[import-not-found]
 
 c = Checks("elasticache")
-m = AWSElastiCacheClient("%s:%d" % address(), timeout=10, connect_timeout=10)
+m = AWSElastiCacheClient("{}:{}".format(*address()), timeout=10, connect_timeout=10)
 c.that("the servers", sorted(m.clients), sorted(sys.argv[3].split(",")))
 values = {f"k{n}": str(n).encode() for n in range(50)}
 c.that("set_many", m.set_many(values), [])

@@ -3,18 +3,18 @@
 import asyncio
 import pathlib
 import sys
+from collections.abc import Awaitable
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
+import emcache  # type: ignore[import-not-found]
+from checks import Checks, address  # type: ignore[import-not-found]
 
-import emcache
 
-
-async def main():
+async def main() -> None:
     c = Checks("emcache")
     m = await emcache.create_client([emcache.MemcachedHostAddress(*address())], timeout=10.0)
 
-    async def refused(call):
+    async def refused(call: Awaitable[object]) -> bool:
         try:
             await call
         except (emcache.NotStoredStorageCommandError, emcache.CommandError):

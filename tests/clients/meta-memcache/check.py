@@ -4,9 +4,8 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
-
-from meta_memcache import (
+from checks import Checks, address  # type: ignore[import-not-found]
+from meta_memcache import (  # type: ignore[import-not-found]
     CacheClient,
     Key,
     LeasePolicy,

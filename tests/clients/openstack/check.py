@@ -2,17 +2,23 @@
 
 import pathlib
 import sys
+from functools import partial
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
+from checks import Checks, address  # type: ignore[import-not-found]
+from oslo_cache import core  # type: ignore[import-not-found]
+from oslo_config import cfg  # type: ignore[import-not-found]
+from swift.common.memcached import MemcacheRing  # type: ignore[import-not-found]
+from swift.common.utils import get_logger  # type: ignore[import-not-found]
 
-from oslo_cache import core
-from oslo_config import cfg
-from swift.common.memcached import MemcacheRing
-from swift.common.utils import get_logger
-
-server = "%s:%d" % address()
+server = "{}:{}".format(*address())
 c = Checks("openstack")
+
+
+def create(made: list[int]) -> str:
+    made.append(1)
+    return "value"
+
 
 backends = ["oslo_cache.memcache_pool", "dogpile.cache.memcached", "dogpile.cache.pymemcache", "dogpile.cache.pylibmc"]
 for backend in backends:
@@ -26,8 +32,8 @@ for backend in backends:
     region.set("token", token)
     c.that(f"{backend}: get", region.get("token"), token)
     c.that(f"{backend}: get of a miss", region.get("none") is core.NO_VALUE, True)
-    made = []
-    get_or_create = lambda: region.get_or_create(f"made-{backend}", lambda: made.append(1) or "value")
+    made: list[int] = []
+    get_or_create = partial(region.get_or_create, f"made-{backend}", partial(create, made))
     c.that(f"{backend}: get_or_create", (get_or_create(), get_or_create(), len(made)), ("value", "value", 1))
     region.set_multi({"a": 1, "b": 2})
     c.that(f"{backend}: get_multi", region.get_multi(["a", "b"]), [1, 2])

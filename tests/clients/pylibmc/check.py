@@ -4,9 +4,8 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
-
-import pylibmc
+import pylibmc  # type: ignore[import-not-found]
+from checks import Checks, address  # type: ignore[import-not-found]
 
 BINARY = sys.argv[3:] == ["binary"]
 c = Checks("pylibmc-binary" if BINARY else "pylibmc")

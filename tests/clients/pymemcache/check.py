@@ -4,12 +4,11 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
-
-from pymemcache import serde
-from pymemcache.client.base import Client, PooledClient
-from pymemcache.client.hash import HashClient
-from pymemcache.exceptions import MemcacheClientError, MemcacheServerError
+from checks import Checks, address  # type: ignore[import-not-found]
+from pymemcache import serde  # type: ignore[import-not-found]
+from pymemcache.client.base import Client, PooledClient  # type: ignore[import-not-found]
+from pymemcache.client.hash import HashClient  # type: ignore[import-not-found]
+from pymemcache.exceptions import MemcacheClientError, MemcacheServerError  # type: ignore[import-not-found]
 
 c = Checks("pymemcache")
 m = Client(address(), default_noreply=False, timeout=10, connect_timeout=10)

@@ -4,9 +4,8 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
-from checks import Checks, address
-
-import memcache
+import memcache  # type: ignore[import-not-found]
+from checks import Checks, address  # type: ignore[import-not-found]
 
 c = Checks("python-memcached")
 host, port = address()
