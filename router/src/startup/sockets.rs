@@ -150,7 +150,7 @@ fn admin_listener(addr: SocketAddr) -> std::io::Result<TcpListener> {
 
 #[cfg(test)]
 mod tests {
-    use super::clients_max;
+    use super::{CLIENTS_BY_DEFAULT, clients_max, lacks_clients};
 
     #[test]
     fn a_low_file_limit_leaves_room_for_servers() {
@@ -168,17 +168,13 @@ mod tests {
     #[test]
     fn the_default_limit_warns_only_if_memcached_would_take_more_clients() {
         for (asked, files, warns) in [
-            (super::CLIENTS_BY_DEFAULT, 20_000, false),
-            (super::CLIENTS_BY_DEFAULT, 1024, true),
+            (CLIENTS_BY_DEFAULT, 20_000, false),
+            (CLIENTS_BY_DEFAULT, 1024, true),
             (30_000, 20_000, true),
             (500, 1024, false),
         ] {
-            let clients = super::clients_max(asked, files);
-            assert_eq!(
-                super::lacks_clients(asked, clients),
-                warns,
-                "{asked} with {files} files"
-            );
+            let clients = clients_max(asked, files);
+            assert_eq!(lacks_clients(asked, clients), warns, "{asked} with {files} files");
         }
     }
 }
