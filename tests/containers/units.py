@@ -127,8 +127,9 @@ def the_node_restores_what_it_saved_as_a_dynamic_user(engine: Engine) -> None:
 def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(engine: Engine) -> None:
     (first, first_root), (second, second_root) = boot(engine), boot(engine)
     page = "operate/serve.md"
-    enable, init = recipe(page, "systemctl enable")[0], recipe(page, "hearth init")[0]
-    first.execute(*enable.split())
+    enable = " && ".join(recipe(page, "systemctl enable"))
+    init = recipe(page, "hearth init")[0]
+    first.execute("sh", "-c", enable)
     wait_until_ready(first, MEMBER, 9311)
     assert "STORED" in first.execute(*ASK, "set alone 0 0 5\r\nvalue\r\n")
     restart(first, MEMBER, 9311)
@@ -142,7 +143,7 @@ def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(en
     second.execute("sh", "-c", "chgrp hearth /etc/hearth/admin-token && chmod 640 /etc/hearth/admin-token")
     for machine, root in (first, first_root), (second, second_root):
         (root / f"etc/default/{MEMBER}").write_text(flags + "\n")
-        machine.execute(*enable.split())
+        machine.execute("sh", "-c", enable)
     assert "2 machines" in " ".join(second.execute(*init.split()).split())
     assert "value" not in first.execute(*ASK, "get alone\r\n")
     assert "STORED" in first.execute(*ASK, "set shared 0 0 5\r\nvalue\r\n")

@@ -9,5 +9,5 @@ says '8 to 10, cold .*too many' 'one server at a time'
 . "$ROOT/tests/recipes/machines.sh"
 needs groupadd
 run 'openssl rand'
-found_cluster 'hearth serve'
+found_cluster 'hearth serve --join'
 shares_keys 11211

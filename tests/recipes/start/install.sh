@@ -13,7 +13,11 @@ private /usr
 mkdir -p .cargo/bin ops /etc/systemd/system target-machine
 ln -s "$WORK/bin/hearth" .cargo/bin/
 ln -s "$ROOT/ops/systemd" ops/
-scp() { cp "${@:1:$#-1}" target-machine/; }
+ssh() { (cd target-machine && "${@:2}"); }
+scp() {
+  local target=${!#}
+  cp "${@:1:$#-1}" "target-machine/${target#*:}"
+}
 HOME=$PWD run scp
 
 # The other machine has only what was copied.
