@@ -100,8 +100,8 @@ def the_units_keep_items_offer_sockets_and_read_the_users_of_root(engine: Engine
     restart(machine, ROUTER, 9311)
     assert "value" in talk(machine, router_socket, f"{LOGIN}get key\r\n", "shop")
 
-    # A container cannot raise its limit of open files, so this compares the unit with what the router asks for.
-    asked = re.search(r"asked=(\d+)", machine.execute("journalctl", "--unit", ROUTER))
+    # A container cannot raise its limit of open files, so this compares the unit with the router's default limit of clients.
+    asked = re.search(r"--conn-limit <N>\s+[^\[]*\[default: (\d+)\]", machine.execute("hearth", "router", "--help"))
     files = int(machine.execute("systemctl", "show", "--value", "--property=LimitNOFILE", ROUTER))
     assert asked and files >= int(asked[1]) * 4 // 3 + 256
     machine.remove()
