@@ -14,7 +14,7 @@ use crate::worker::listener::{self, Listeners, Place};
 
 /// File descriptors reserved for logs, listeners, the state directory and the admin server.
 const OTHER_FILES: u64 = 128;
-/// memcached's default limit. Whoever has set no limit, and gets this many clients, needs no warning.
+/// memcached's default for `-c`. With the default `--conn-limit`, the router warns only if it can accept fewer clients.
 const AMPLE_CLIENTS: usize = 1024;
 
 /// The client limit, given the requested limit `asked` and the open file limit `files`. A quarter is reserved
@@ -24,7 +24,7 @@ fn clients_max(asked: usize, files: u64) -> usize {
     asked.min(usize::try_from(clients.max(1)).unwrap_or(usize::MAX))
 }
 
-/// Whether a limit of `clients` deserves a warning, if the option has `asked` for another.
+/// Whether to warn that the open files allow only `clients` connections. `asked` is the value of `--conn-limit`.
 fn lacks_clients(asked: usize, clients: usize) -> bool {
     if asked == CLIENTS_BY_DEFAULT {
         clients < AMPLE_CLIENTS
