@@ -425,7 +425,7 @@ impl Exchange {
 
     /// Whether this router must publish its state on the cache servers although it reaches the coordinator. It
     /// must if it has or just had pending deletes, or if another router is cut off. It also must if it was just cut off
-    /// itself: the others would go by its last entry until that is too old, and resizes would wait for as long.
+    /// itself. Otherwise its last entry would mark it as unreachable until that entry expires, and delay resizes.
     pub(crate) fn needs_line(&self, now: Instant) -> bool {
         !self.own.notices.is_empty()
             || self.changed_at.is_some_and(|at| now < at + LINE_STAYS)
