@@ -28,7 +28,7 @@ use servers::clock::{self, Micros};
 use super::member::{Member, ask_all, may_have_done};
 use super::missed::Missed;
 use super::owners::Owners;
-use super::uniques::tagged;
+use super::uniques::{oddness, tagged};
 use super::votes::{Timing, Verdict, Vote, verdict};
 use crate::counters::write_paths::WritePath;
 use crate::route::engine::TaskContext;
@@ -272,16 +272,29 @@ impl<'m> Write<'m> {
         }
     }
 
-    /// Only the replica that has issued a cas unique knows it. The others are read meanwhile, and then compare their own.
+    /// Only the replica that has issued a cas unique knows it. A wrong guess of that replica costs a round trip.
     async fn prepare_cas(&self) {
-        let (Some(unique), Some(describe)) = (self.request.cas_compared(), self.request.describe()) else {
+        let Some(unique) = self.request.cas_compared() else {
             return;
         };
+        let near = self.owners.near(&self.request.into());
+        let guess = self.replicas.iter().copied().min_by_key(|member| {
+            let is_far = near.is_none_or(|near| !near.is(member));
+            (oddness(tagged(unique, self.tag(member))), is_far)
+        });
+        if let Some(guess) = guess
+            && let Some(issuer) = self.prepare_cas_at(guess, unique).await
+            && self.ballots.borrow().is_empty()
+        {
+            self.prepare_cas_at(issuer, unique).await;
+        }
+    }
+
+    /// Prepares at `issuer`. The others are read meanwhile, and then compare their own cas uniques. If one of them turns out
+    /// to have the client's, it is returned, and the refusal of `issuer` does not count.
+    async fn prepare_cas_at(&self, issuer: &'m Member, unique: u64) -> Option<&'m Member> {
+        let describe = self.request.describe()?;
         let untagged = |member: &Member| tagged(unique, self.tag(member));
-        // A tag makes a unique large, so the smallest is the one that a server has issued.
-        let Some(&issuer) = self.replicas.iter().min_by_key(|member| untagged(member)) else {
-            return;
-        };
         let prepare = |member: &'m Member, cas| {
             let command = self.request.with_cas_compared(cas)?;
             let prepare = Rc::new(self.steps.prepare(self.id, &command));
@@ -303,18 +316,19 @@ impl<'m> Write<'m> {
             .voters(|vote| vote == Vote::Staged { had_item: true })
             .is_empty()
         {
-            // If another replica has the client's unique, the refusal of this one is not the last word.
-            if uniques.iter().any(|(member, cas)| *cas == untagged(member)) {
-                self.ballots
-                    .borrow_mut()
-                    .retain(|ballot| ballot.vote != Vote::Refused);
-            }
-        } else if uniques.len() == others.len() && self.is_in_time() {
+            let (other, _) = uniques.iter().find(|(member, cas)| *cas == untagged(member))?;
+            self.ballots
+                .borrow_mut()
+                .retain(|ballot| ballot.vote != Vote::Refused);
+            return Some(other);
+        }
+        if uniques.len() == others.len() && self.is_in_time() {
             let rest = uniques
                 .into_iter()
                 .filter_map(|(member, cas)| prepare(member, cas));
             self.gather(rest.collect()).await;
         }
+        None
     }
 
     fn tag(&self, member: &Member) -> u64 {

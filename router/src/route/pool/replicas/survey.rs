@@ -16,7 +16,7 @@ use super::owners::{Owners, Team};
 use super::placeholders::{self, Placed};
 use super::recovery::Recovery;
 use super::rivals::Demand;
-use super::uniques::tagged;
+use super::uniques::{oddness, tagged};
 use crate::route::engine::TaskContext;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::held::Held;
@@ -350,14 +350,15 @@ impl<'m> Survey<'m> {
         request: &OwnedRequest,
         unique: u64,
     ) -> Option<(&'m Member, u64)> {
-        let plain = |member| {
-            (
-                member,
-                tagged(unique, owners.tag(member, &request.key, &request.hashed)),
-            )
-        };
-        let all = self.seen.iter().map(|(member, _)| plain(*member));
-        all.min_by_key(|(_, plain)| *plain)
+        let plain = |member| tagged(unique, owners.tag(member, &request.key, &request.hashed));
+        let (issuer, _) = self.seen.iter().min_by_key(|(member, held)| {
+            let current = match *held {
+                Held::Item(cas) | Held::Placeholder(cas) if !held.is_stage() => cas,
+                _ => 0,
+            };
+            (oddness(plain(member)), plain(member).abs_diff(current))
+        })?;
+        Some((issuer, plain(issuer)))
     }
 }
 
