@@ -83,6 +83,7 @@ pub enum Rule {
     LoneMissesAreDistrusted,
     CutOffSetsAreForgotten,
     LeaderIsRemote,
+    ReplicasKeepTheirExpiry,
     AnnouncementsNeedHalf,
     AbortsAreConfirmed,
     SilentStagesAreExcluded,

@@ -372,6 +372,42 @@ fn an_adopted_stage_is_lost_to_its_writer() {
 }
 
 #[test]
+fn a_staged_touch_keeps_an_item_whose_former_ttl_ends_before_the_commit() {
+    for is_adopted in [false, true] {
+        let mut talk = Talk::new();
+        talk.say("add k 7 1 2~10~");
+        let before = talk.say("gets k~");
+        assert_eq!(talk.prepare(FIRST, "touch k 50~"), "TOUCHED~");
+        talk.node.advance_clock(2);
+        if is_adopted {
+            let lease = talk.take_lease().unwrap();
+            let answer = talk.adopt(SECOND, lease);
+            let Answer::Adopted { item, .. } = Answer::decode(&answer) else {
+                panic!("{answer:?}");
+            };
+            assert_eq!(item.map(|item| (item.ttl, item.data)), Some((Some(48), &b"10"[..])));
+        } else {
+            talk.commit(FIRST);
+            assert_eq!(talk.say("gets k~"), before);
+            assert_eq!(talk.say("mg k t~"), "HD t48~");
+        }
+    }
+}
+
+#[test]
+fn a_placeholder_returns_the_expiry_of_the_item_that_it_replaces() {
+    for ttl in [30, 0] {
+        let mut talk = Talk::new();
+        let stored = talk.say(&format!("ms k 1 ME T{ttl} c~1~"));
+        let cas = stored.trim_start_matches("HD c").trim_end_matches('~');
+        let reply = talk.say(&format!("ms k 0 C{cas} F1213355080 T5 c~~"));
+        let expiry = reply.trim_end_matches('~').split_once(" x").map(|(_, at)| at);
+        let expected = (ttl > 0).then(|| (talk.node.now().0 + ttl).to_string());
+        assert_eq!(expiry, expected.as_deref(), "{reply}");
+    }
+}
+
+#[test]
 fn stages_have_a_memory_limit_and_outlast_evictions() {
     let mut talk = Talk::with(|config| config.memory_limit_bytes = 4 << 20);
     talk.prepare(FIRST, NEW);

@@ -210,15 +210,18 @@ pub(super) fn reply_to_set(
         request.key,
         request.flags,
         |out, letter| match letter {
-            b'c' => encode::flag_number(
-                out,
-                b'c',
-                if outcome.status == Status::Done {
-                    outcome.cas
-                } else {
-                    0
-                },
-            ),
+            b'c' if outcome.status != Status::Done => encode::flag_number(out, b'c', 0),
+            b'c' => {
+                encode::flag_number(out, b'c', outcome.cas);
+                if request.client_flags == protocol::CLAIM_FLAGS
+                    && let Some(replaced) = outcome.found
+                    && let Some(expires) = replaced.expires
+                    && request.cas_compare.is_some()
+                {
+                    let at = cx.node.store.unix_seconds(expires);
+                    encode::flag_number(out, protocol::REPLACED_EXPIRY_FLAG, at.0);
+                }
+            }
             b's' => {
                 let before = match outcome.found {
                     Some(found) if extends(request) && outcome.status == Status::Done => found.len,

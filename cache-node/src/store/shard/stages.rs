@@ -26,6 +26,8 @@ const LEASES_MAX: usize = 4096;
 const ADOPTED_MAX: usize = 1024;
 /// The TTL that a staged key shows. Routers hide an empty item with a short one from `me`.
 const SHOWN_TTL_SECONDS: u32 = 5;
+/// The stage of a touch keeps a copy of an item that expires this soon. Even a dead router's stage is recovered by then.
+const EXPIRES_SOON_SECONDS: u32 = 10;
 
 /// What a write brings to its stage.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +65,8 @@ pub(crate) struct Outcome {
 enum Effect {
     /// The key has no item afterwards.
     Remove,
-    Touch(Option<Seconds>),
+    /// The new expiry, and the touched item if the stored one can expire before the commit.
+    Touch(Option<Seconds>, Option<Outcome>),
     Put(Outcome),
 }
 
@@ -80,8 +83,8 @@ struct Stage {
 impl Stage {
     fn bytes(&self) -> usize {
         let value_bytes = match &self.effect {
-            Effect::Put(outcome) => outcome.data.len(),
-            Effect::Remove | Effect::Touch(_) => 0,
+            Effect::Put(outcome) | Effect::Touch(_, Some(outcome)) => outcome.data.len(),
+            Effect::Remove | Effect::Touch(_, None) => 0,
         };
         size_of::<Self>() + self.key.len() + value_bytes
     }
@@ -192,7 +195,7 @@ impl Stages {
     /// Visits the items that the stages would store, so that a list of keys has them too.
     pub(super) fn scan(&self, now: u32, visit: &mut impl FnMut(&[u8], Item<'_>)) {
         for stage in self.table.values() {
-            if let Effect::Put(outcome) = &stage.effect {
+            if let Effect::Put(outcome) | Effect::Touch(_, Some(outcome)) = &stage.effect {
                 let mut item = detached(&outcome.data, stage.ticket.id, now);
                 item.flags = outcome.flags;
                 item.expires = outcome.expires;
@@ -261,6 +264,16 @@ fn outcome_of(new: &NewItem<'_>, old: Option<&Item<'_>>) -> Outcome {
         },
         cas: None,
         fetched: new.fetched,
+    }
+}
+
+fn touched(item: &Item<'_>, expires: Option<Seconds>) -> Outcome {
+    Outcome {
+        flags: item.flags,
+        expires,
+        data: value_of(item),
+        cas: Some(item.cas()),
+        fetched: true,
     }
 }
 
@@ -381,7 +394,11 @@ impl Shard {
             Change::Patch(Patch {
                 expires: Some(expires),
                 ..
-            }) => Effect::Touch(expires),
+            }) => {
+                let soon = Seconds(now.0.saturating_add(EXPIRES_SOON_SECONDS));
+                let expiring = item.filter(|item| item.expires.is_some_and(|at| at <= soon));
+                Effect::Touch(expires, expiring.map(|item| touched(&item, expires)))
+            }
             Change::Put(new) => Effect::Put(outcome_of(&new, item.as_ref())),
             Change::Patch(_) | Change::Restore(_) => return Err(Unstaged::Declined),
         };
@@ -427,28 +444,28 @@ impl Shard {
         let expires = match (&stage.effect, ttl) {
             (Effect::Put(_), Some(ttl)) => Some(Seconds(stage.prepared_at.0.saturating_add(ttl))),
             (Effect::Put(outcome), None) => outcome.expires,
-            (Effect::Touch(expires), _) => *expires,
+            (Effect::Touch(expires, _), _) => *expires,
             (Effect::Remove, _) => None,
         };
         let mut replaced = None;
         let applied = self.update(key, now, Read::Peek, None, |item| {
             replaced = item.map(|item| (item.value.len(), item.expires));
             let change = match &stage.effect {
-                Effect::Put(outcome) => Change::Put(NewItem {
+                Effect::Touch(..) if item.is_some() => Change::Patch(Patch {
+                    expires: Some(expires),
+                    fetched: Some(true),
+                    cas: CasPatch::Keep,
+                    ..Patch::default()
+                }),
+                Effect::Put(outcome) | Effect::Touch(_, Some(outcome)) => Change::Put(NewItem {
                     flags: outcome.flags,
                     expires,
                     cas: outcome.cas,
                     fetched: outcome.fetched,
                     ..NewItem::new(&outcome.data)
                 }),
-                Effect::Touch(_) if item.is_some() => Change::Patch(Patch {
-                    expires: Some(expires),
-                    fetched: Some(true),
-                    cas: CasPatch::Keep,
-                    ..Patch::default()
-                }),
                 // An item that has moved to flash meanwhile would keep its former expiry there.
-                Effect::Touch(_) | Effect::Remove => Change::Delete,
+                Effect::Touch(_, None) | Effect::Remove => Change::Delete,
             };
             (change, ())
         });
@@ -509,18 +526,10 @@ impl Shard {
         let (outcome, had_item) = match (&stage.effect, item) {
             (Effect::Put(outcome), _) => (Some(outcome.clone()), stage.had_item),
             (Effect::Remove, _) => (None, stage.had_item),
-            (Effect::Touch(expires), Some(item)) => {
-                let outcome = Outcome {
-                    flags: item.flags,
-                    expires: *expires,
-                    data: value_of(&item),
-                    cas: None,
-                    fetched: true,
-                };
-                (Some(outcome), true)
-            }
+            (Effect::Touch(expires, _), Some(item)) => (Some(touched(&item, *expires)), true),
+            (Effect::Touch(_, Some(outcome)), None) => (Some(outcome.clone()), true),
             // The item was evicted here, so the stage of a replica that still has it must win.
-            (Effect::Touch(_), None) => (None, false),
+            (Effect::Touch(_, None), None) => (None, false),
         };
         self.stages.insert(key.hash, stage);
         Adoption::Stage {

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use cluster::transition::CLAIM_TTL;
+use protocol::{Exptime, REPLACED_EXPIRY_FLAG};
 
 use super::member::{Member, ask_all};
 use super::missed::Missed;
@@ -25,6 +26,8 @@ pub(super) struct Placed<'m> {
     pub placeholder: Option<Placeholder>,
     /// Whether the placeholder has replaced the item that the write has read, so that no other write came between.
     pub had_item: bool,
+    /// When that item would have expired, if the server has said so.
+    pub expiry: Option<Exptime>,
 }
 
 /// Claims that are under way.
@@ -80,7 +83,9 @@ impl<'m> Asked<'m> {
         let mut placed = Vec::with_capacity(self.replies.len());
         let mut changed = Vec::new();
         for (member, held, reply) in self.replies {
-            let (placeholder, had_item) = match Placeholder::of(reply.await, self.ended) {
+            let reply = reply.await;
+            let expiry = if held.is_item() { replaced_expiry(&reply) } else { None };
+            let (placeholder, had_item) = match Placeholder::of(reply, self.ended) {
                 Ok(placeholder) => (Some(placeholder), held.is_item()),
                 Err(failed @ Reply::Failed { .. }) => {
                     missed.add(member, failed);
@@ -102,6 +107,7 @@ impl<'m> Asked<'m> {
                 member,
                 placeholder,
                 had_item,
+                expiry,
             });
         }
         if !changed.is_empty() {
@@ -110,6 +116,12 @@ impl<'m> Asked<'m> {
         }
         placed
     }
+}
+
+fn replaced_expiry(reply: &Reply) -> Option<Exptime> {
+    let at = i64::try_from(reply.meta_flag(REPLACED_EXPIRY_FLAG)?).ok()?;
+    // A clock that was never set gives numbers that an exptime takes for seconds from now.
+    (at > Exptime::RELATIVE_MAX).then_some(Exptime(at))
 }
 
 /// Keeps only the servers that still answer. The others count as missed.

@@ -97,6 +97,7 @@ pub(super) async fn reserve<'m>(
         member,
         placeholder: Some(placeholder),
         had_item: false,
+        expiry: None,
     });
     let survey = Survey {
         seen: replicas.iter().map(|member| (*member, Held::Nothing)).collect(),

@@ -102,6 +102,8 @@ struct Write<'m, 't> {
     needs_new_lease: bool,
     /// Whether the value no longer depends on the one before the lease.
     is_replaced: bool,
+    /// Whether the replicas were equal, and no command can have given the item another TTL.
+    keeps_expiry: bool,
     /// The cas unique that the client of the last command has chosen with the meta flag `E`.
     assigned: Option<u64>,
     loss: Option<Loss>,
@@ -172,6 +174,7 @@ pub(super) async fn write<'m>(
             has_cleared: false,
             needs_new_lease: slow.is_some() || is_outdated,
             is_replaced: false,
+            keeps_expiry: order.purpose == Purpose::Commands,
             assigned: None,
             loss: None,
             replies: Vec::from_iter(failure),
@@ -223,6 +226,11 @@ fn is_plain_delete(request: &OwnedRequest) -> bool {
 
 fn is_touch(request: &OwnedRequest) -> bool {
     matches!(request.op, Op::Touch | Op::Gat | Op::Gats) && !request.expires_at_once(unix())
+}
+
+/// Whether the command leaves the expiry of an item that it finds.
+fn keeps_ttl(request: &OwnedRequest) -> bool {
+    request.extends_item() || matches!(request.op, Op::Incr | Op::Decr) && !request.has_flag(b'T')
 }
 
 /// Whether the client relies on the old value being gone, also if the reply is "not found".
@@ -510,6 +518,7 @@ impl<'m> Write<'m, '_> {
     async fn touch(&mut self, run: &[Rc<OwnedRequest>]) {
         let Survey { seen, team, .. } = &self.survey;
         let cx = self.cx;
+        self.keeps_expiry = false;
         let mut having = Vec::from_iter(
             seen.iter()
                 .filter(|(_, held)| held.is_item())
@@ -646,6 +655,7 @@ impl<'m> Write<'m, '_> {
             None => None,
         };
         self.has_run = true;
+        self.keeps_expiry &= !self.is_replaced && run.iter().all(|request| keeps_ttl(request));
         let after = match (
             replies.iter().find(|reply| matches!(reply, Reply::Failed { .. })),
             whole,
@@ -900,6 +910,7 @@ impl<'m> Write<'m, '_> {
             member,
             placeholder,
             had_item,
+            expiry,
         }: &Placed<'m>,
         value: Option<&Value>,
     ) -> Option<(&'m Member, Subrequest)> {
@@ -918,7 +929,15 @@ impl<'m> Write<'m, '_> {
         let end = match value {
             Some(value) if is_holder && is_current && placeholder.is_good(cx) => {
                 let assigned = self.assigned.map(|assigned| tagged(assigned, self.tag(member)));
-                let store = request.store_copy(placeholder.cas(), value, assigned)?;
+                let mut value = value.clone();
+                // Servers count seconds in different steps, so the leader's remaining TTL would move the expiry each time.
+                if let Some(expiry) = expiry
+                    && self.keeps_expiry
+                    && !host::without(host::Rule::ReplicasKeepTheirExpiry)
+                {
+                    value.1 = *expiry;
+                }
+                let store = request.store_copy(placeholder.cas(), &value, assigned)?;
                 // A failed `cas` leaves no pending delete, but only a server that may be read gets one.
                 match self.has_last_copy_to_store() && member.ledger.may_read(&member.server, &request.key) {
                     true => OwnedRequest { op: Op::Cas, ..store },
