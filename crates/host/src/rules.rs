@@ -81,7 +81,7 @@ pub enum Rule {
     WritesHoldFirst,
     HoldsAreValidated,
     LoneMissesAreDistrusted,
-    CutOffSetsAreForgotten,
+    CutOffWritesAreForgotten,
     LeaderIsRemote,
     ReplicasKeepTheirExpiry,
     AnnouncementsNeedHalf,

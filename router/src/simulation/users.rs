@@ -20,7 +20,7 @@ const COUNTERS: usize = 3;
 /// The limits of the design. They excuse each later harm to the key that has met one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
-    /// A failed delete is carried out later.
+    /// A failed delete is carried out later, unless its member was cut off.
     FailedDelete,
     /// A delete that reaches no replica is saved for later, and gets `NOT_FOUND`. It excuses only that reply.
     SavedDelete,
@@ -215,7 +215,9 @@ impl Users {
                 (Write::Delete, true) => session.is_stored = false,
                 (Write::Delete, false) => {
                     session.is_stored = false;
-                    self.excuse(key, Limit::FailedDelete);
+                    if client.router != self.victim {
+                        self.excuse(key, Limit::FailedDelete);
+                    }
                 }
                 (_, true) => (session.is_stored, session.is_in_doubt) = (true, false),
                 (_, false) => {

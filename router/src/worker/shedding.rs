@@ -24,7 +24,7 @@ use crate::wire::failure::UpstreamError;
 use crate::wire::fate::{Errors, Event, Fate};
 use crate::wire::ids::{ClientId, PoolId, ReplyTo, ServerId};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
-use crate::wire::request::{FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef};
+use crate::wire::request::{FROM_REGION, FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef};
 
 impl Core {
     pub(super) fn note_overload(&self) {
@@ -243,7 +243,7 @@ impl Core {
         );
         let is_clients = request.from != FROM_ROUTER && !is_own_name(request.key) && !request.key.is_empty();
         let is_checked = Fate::of(request.op, Event::RefusedByRoutes) == Fate::Checked;
-        if self.forgets_set(to, request) {
+        if self.forgets_write(to, request) {
             let earlier = self
                 .own_writes
                 .get_mut(to)
@@ -265,10 +265,23 @@ impl Core {
         }
     }
 
-    /// Whether the write that replies to `to` is a `set` whose failure must leave its key as it is.
-    pub(super) fn forgets_set(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
-        let own = self.own_writes.get_mut(to);
-        request.op == Op::Set && own.is_some_and(|own| self.clean_up.forgets_sets_of(own.began_us))
+    /// Whether the write that replies to `to` is a `set` or a delete whose failure must leave its key as it is.
+    pub(super) fn forgets_write(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
+        request.op.ignores_item()
+            && !self.is_owed_delete(to, request)
+            && (self.own_writes.get_mut(to)).is_some_and(|own| self.clean_up.forgets_writes_of(own.began_us))
+    }
+
+    /// Whether this is a delete whose error no application gets.
+    fn is_owed_delete(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
+        let is_applications = request.from != FROM_ROUTER && request.from != FROM_REGION;
+        request.op == Op::Delete && !(is_applications && self.waiting_client(to).is_some())
+    }
+
+    /// The client that reads, or has left before, the reply to the write that goes to `to`.
+    pub(super) fn waiting_client(&mut self, to: ReplyTo) -> Option<ClientId> {
+        let client = self.own_writes.get_mut(to)?.awaited_by?;
+        (self.errors_for((to, false)) == Errors::Shown).then_some(client)
     }
 
     fn refused(&self, request: &RequestRef<'_>) -> Refused {
@@ -277,8 +290,11 @@ impl Core {
 
     /// Leaves the key to a newer `set` that is under way, because the clean-up could delete its value.
     fn clean_up_later(&mut self, to: ReplyTo, request: &RequestRef<'_>) {
-        let ticket = self.own_writes.get_mut(to).map(|own| own.ticket);
-        let refused = self.refused(request);
+        let own = self.own_writes.get_mut(to);
+        let ticket = own.as_ref().map(|own| own.ticket);
+        let follows_delete = own.is_some_and(|own| own.follows_delete.is_some());
+        let mut refused = self.refused(request);
+        refused.is_owed = follows_delete || self.is_owed_delete(to, request);
         let is_same_item = |prefix: &[u8]| self.clean_up.is_same_item(&refused, prefix);
         let add = || self.common.writes.refused.add(refused.clone());
         let has_room = match ticket {

@@ -113,14 +113,14 @@ impl Core {
         let table = &self.common.writes.refused;
         let name = self.clean_up.name_of(request);
         match request.op {
+            Op::Delete if request.has_condition() || request.owned().keeps_item() => {}
             // These replace the stale value, leave a pending delete, or are refused in their turn.
-            Op::Set => {
+            Op::Set | Op::Delete => {
                 if let Some(own) = self.own_writes.get_mut(to) {
-                    own.follows_delete = table.get(&name).filter(|refused| !refused.is_set()).map(Box::new);
+                    own.follows_delete = table.get(&name).filter(|refused| refused.is_owed).map(Box::new);
                 }
                 table.forget(&name);
             }
-            Op::Delete if !request.has_condition() && !request.owned().keeps_item() => table.forget(&name),
             Op::Add | Op::Replace | Op::Cas if let Some(own) = self.own_writes.get_mut(to) => {
                 own.replaces = table.get(&name).map(Box::new);
             }
@@ -242,7 +242,7 @@ impl Core {
     #[cold]
     fn fail_stuck(&mut self, ticket: Ticket, request: &RequestRef<'_>, whom: (ReplyTo, bool)) {
         let way = self.clean_up.way_of(request);
-        if self.forgets_set(whom.0, request)
+        if self.forgets_write(whom.0, request)
             || (way.servers().first()).is_some_and(|server| self.spares_item(whom.0, server))
         {
             return self.refuse(request, whom);

@@ -4,8 +4,8 @@
 //! refills. So does one that replaces it during the check. Any other is deleted like the key of a changed row, so that replicas,
 //! gutters and near caches lose it too.
 //!
-//! A member that was cut off forgets its refused sets instead. Their users have gone on at other machines, so the item that
-//! it would find is probably newer.
+//! A member that was cut off forgets its refused writes instead, unless they are [owed](Refused::is_owed). Their users have
+//! gone on at other machines, so the item that it would find is probably newer.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -126,15 +126,15 @@ impl CleanUp {
         self.has_replicas.set(!config.replicated.is_empty());
     }
 
-    /// Whether a failed `set` that began at this time in [`clock::micros`] leaves its key as it is.
-    pub(crate) fn forgets_sets_of(&self, began_us: u64) -> bool {
+    /// Whether a failed write that began at this time in [`clock::micros`] leaves its key as it is.
+    pub(crate) fn forgets_writes_of(&self, began_us: u64) -> bool {
         self.has_replicas.get()
             && has_lacked_lease(&self.shared.invalidations, began_us)
-            && !host::without(host::Rule::CutOffSetsAreForgotten)
+            && !host::without(host::Rule::CutOffWritesAreForgotten)
     }
 
     fn is_forgotten(&self, refused: &Refused) -> bool {
-        refused.is_set() && self.forgets_sets_of(refused.since_us)
+        !refused.is_owed && self.forgets_writes_of(refused.since_us)
     }
 
     pub(crate) const fn has_only_pools(&self) -> bool {

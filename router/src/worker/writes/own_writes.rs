@@ -29,7 +29,7 @@ pub(crate) struct OwnWrite {
     pub is_conditional_delete: bool,
     /// The refused write that needs no clean-up any more if this one is stored.
     pub replaces: Option<Box<Refused>>,
-    /// The refused delete that this `set` stands for, unless a member that was cut off forgets the `set`.
+    /// The [owed](Refused::is_owed) delete that this write stands for, unless a member that was cut off forgets this write.
     pub follows_delete: Option<Box<Refused>>,
 }
 

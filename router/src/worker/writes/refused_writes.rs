@@ -90,6 +90,8 @@ pub(crate) struct Refused {
     pub busy: Option<Arc<ServerBacklog>>,
     /// When the first write was refused, in the microseconds of the process.
     pub since_us: u64,
+    /// Whether this is, or stands for, a delete whose client has got no error. Not even a member that was cut off forgets it.
+    pub is_owed: bool,
     /// Tells this write from a later one.
     number: u64,
     /// Its place in the line. `None` while a worker checks the key.
@@ -111,13 +113,10 @@ impl Refused {
             digest: Digest::of(request, now),
             busy: None,
             since_us: now_us,
+            is_owed: false,
             number: 0,
             place: None,
         }
-    }
-
-    pub(crate) fn is_set(&self) -> bool {
-        self.op == Op::Set
     }
 
     /// Whether `item` is what this write would have stored, so that it may stay.
@@ -176,6 +175,7 @@ impl RefusedWrites {
                 Entry::Vacant(_) if is_full => return false,
                 Entry::Occupied(mut earlier) if earlier.get().place.is_some() => {
                     refused.since_us = earlier.get().since_us;
+                    refused.is_owed |= earlier.get().is_owed;
                     refused.place = earlier.get().place;
                     earlier.insert(refused);
                 }
