@@ -26,6 +26,11 @@ pub(crate) const LEASE_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a write waits for earlier writes of its key, beyond one timeout, if they take several steps or are slow.
 pub(crate) const HOLD_AFTER_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// A client that closes its connection before a write is this old has not timed out. It just wants no reply.
+pub(crate) const GIVEN_UP_AFTER: Duration = Duration::from_millis(250);
+/// How long a request waits for its client's earlier writes before the router looks at the requests behind it.
+pub(crate) const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
+
 /// The deadline of a task is this time, plus so many timeouts of the slowest server, plus the waits of its routes.
 pub(crate) const TASK_MAX: Duration = Duration::from_secs(15);
 pub(crate) const TASK_TIMEOUTS: u32 = 15;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use servers::clock;
 use servers::server::Server;
@@ -60,7 +61,24 @@ impl Overwrite {
         Some(Self { server, sequence })
     }
 
-    /// Ends the pending delete, because the server has stored the write.
+    /// Gives `key` a pending delete for a delete that has timed out. Returns `None` if the key has one already, which stands
+    /// for another write too.
+    pub fn of_late_delete(ledger: &Ledger, server: &Arc<Server>, key: &[u8]) -> Option<Self> {
+        let mut state = ledger.state.lock();
+        let number = state.number(&server.address);
+        let was_pending = state.accounts[number].backlog.has(key);
+        state.add(number, key);
+        if was_pending {
+            return None;
+        }
+        let account = &mut state.accounts[number];
+        let sequence = account.backlog.hand_out_key(key)?;
+        account.gate.owes_late_delete.store(true, Ordering::Relaxed);
+        let server = Arc::clone(server);
+        Some(Self { server, sequence })
+    }
+
+    /// Ends the pending delete, because the server has carried out the write.
     pub fn stored(self, ledger: &Ledger) {
         let mut state = ledger.state.lock();
         // The address may lead to another machine by now.

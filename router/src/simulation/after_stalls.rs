@@ -50,7 +50,7 @@ async fn freed_locks(world: &World, stall_ms: u32) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_lock_that_is_taken_just_after_a_stall_stays() {
-    let freed = |without: Option<Rule>| {
+    let freed = |without: Option<Rule>, hides_errors| {
         let mut freed = Vec::new();
         for (routers, server_kind) in [
             (2, ServerKind::Node),
@@ -59,6 +59,7 @@ fn a_lock_that_is_taken_just_after_a_stall_stays() {
         ] {
             let cluster = Cluster {
                 server_kind,
+                hides_errors,
                 ..cluster(routers, 1)
             };
             freed.extend([1100, 1500, 2100, 3000, 5000, 9000].map(|stall_ms| {
@@ -70,8 +71,9 @@ fn a_lock_that_is_taken_just_after_a_stall_stays() {
         println!("without {without:?}: {freed:?}");
         freed.iter().sum::<usize>()
     };
-    assert!(freed(Some(Rule::OwnerDeletesFirst)) > 0);
-    assert_eq!(freed(None), 0);
+    // With hidden errors, no late reply ends a pending delete.
+    assert!(freed(Some(Rule::OwnerDeletesFirst), true) > 0);
+    assert_eq!([freed(None, true), freed(None, false)], [0; 2]);
 }
 
 /// The releases of locks time out in a stall, but the next `add`s do not. Returns how many locks get two holders.
@@ -102,7 +104,7 @@ async fn shared_locks(world: &World) -> usize {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
-    let shared = |without: Option<Rule>| {
+    let shared = |without: Option<Rule>, hides_errors| {
         [
             (ServerKind::Node, 1),
             (ServerKind::Memcached, 1),
@@ -112,13 +114,39 @@ fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
             let cluster = Cluster {
                 server_kind,
                 servers: replicas,
+                hides_errors,
                 ..cluster(2, replicas)
             };
             in_cluster_without(without, cluster, async |world| shared_locks(&world).await)
         })
     };
-    assert_eq!(shared(None), [0; 3]);
-    assert_ne!(shared(Some(Rule::DeletedAddsFail)), [0; 3]);
+    assert_eq!([shared(None, false), shared(None, true)], [[0; 3]; 2]);
+    // With hidden errors, no late reply ends a pending delete.
+    assert_ne!(shared(Some(Rule::DeletedAddsFail), true), [0; 3]);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_delete_that_is_confirmed_late_is_not_sent_again() {
+    let shared = |without: Option<Rule>, server_kind| {
+        let cluster = Cluster {
+            server_kind,
+            servers: 1,
+            ..cluster(2, 1)
+        };
+        in_cluster_without(without, cluster, async |world| {
+            // The second router gets its replies when the first one has no pending delete any more.
+            let slows = async {
+                sleep(SECOND).await;
+                (world.machine(Process::Server(0))).set_link(world.routers[1].machine, Link::Slow(200 * MS));
+            };
+            tokio::join!(biased; shared_locks(&world), slows).0
+        })
+    };
+    for server_kind in [ServerKind::Node, ServerKind::Memcached] {
+        assert_eq!(shared(None, server_kind), 0);
+        assert!(shared(Some(Rule::LateRepliesEndDeletes), server_kind) > 0);
+    }
 }
 
 /// Clients count while both servers stall. Returns how many counters have fallen or vanished.

@@ -71,6 +71,7 @@ mod costs;
 mod dropped;
 mod given_up;
 mod holds;
+mod member_writes;
 mod members;
 mod outages;
 mod promotions;

@@ -24,6 +24,8 @@ pub(crate) enum Errors {
 pub(crate) enum Event {
     /// Its client has left while the router was paused, before the router had read it.
     LeftInPause(Errors),
+    /// Its client has waited in vain, has closed its connection, and may send it again. No server has carried it out.
+    GivenUp,
     /// It follows a shed get, and would take the place of another get at a busy server.
     DisplacesGet(Errors),
     /// It has waited in vain for an earlier write of its key, which could still bring back a stale value.
@@ -60,13 +62,18 @@ pub(crate) enum Fate {
 impl Fate {
     pub(crate) const fn of(op: Op, event: Event) -> Self {
         use Errors::{Hidden, Shown, Unread};
-        use Op::{Add, Append, Delete, Gat, Gats, Get, Gets, Prepend, Replace, Set};
+        use Op::{Add, Append, Cas, Decr, Delete, Gat, Gats, Get, Gets, Incr, Prepend, Replace, Set};
         match (event, op) {
-            (Event::LeftInPause(Shown | Hidden), Set | Add | Replace | Append | Prepend)
+            // Clients that never send a command again invalidate with a `set` or a `delete`, and ignore its error.
+            (
+                Event::GivenUp | Event::LeftInPause(Shown | Hidden),
+                Add | Append | Prepend | Cas | Incr | Decr,
+            )
+            | (Event::LeftInPause(Shown | Hidden), Set | Replace)
             | (Event::DisplacesGet(Shown | Unread), Add) => Self::Forgotten,
             (Event::DisplacesGet(Shown), Set) | (Event::RefusedByRoutes, Set | Delete) => Self::Checked,
             (Event::DisplacesGet(_), Set) => Self::Deleted,
-            (Event::LeftInPause(_) | Event::DisplacesGet(_), _) => Self::Sent,
+            (Event::GivenUp | Event::LeftInPause(_) | Event::DisplacesGet(_), _) => Self::Sent,
             (Event::RefusedByRoutes, _) | (_, Get | Gets | Gat | Gats) => Self::Forgotten,
             // An `add` cannot make an item old. Only the value that it stores itself can be.
             (Event::Unanswered(_), Add) => Self::InDoubt,
@@ -129,34 +136,37 @@ mod tests {
 
     #[test]
     fn an_item_is_removed_only_if_it_may_be_old() {
-        let columns: [&[Op]; 6] = [
+        let columns: [&[Op]; 8] = [
             &[Op::Set],
             &[Op::Add],
-            &[Op::Replace, Op::Append, Op::Prepend],
+            &[Op::Replace],
+            &[Op::Append, Op::Prepend],
             &[Op::Delete],
-            &[Op::Cas, Op::Incr, Op::Decr, Op::Touch],
+            &[Op::Cas, Op::Incr, Op::Decr],
+            &[Op::Touch],
             &[Op::Get, Op::Gets, Op::Gat, Op::Gats],
         ];
         assert_eq!(columns.concat().len(), Op::ALL.len());
         #[rustfmt::skip]
         let table = [
-            //                             set      add      replace  delete   incr     get
-            (Event::LeftInPause(Shown),   [Stays,   Stays,   Stays,   Sent,    Sent,    Sent]),
-            (Event::LeftInPause(Hidden),  [Stays,   Stays,   Stays,   Sent,    Sent,    Sent]),
-            (Event::LeftInPause(Unread),  [Sent,    Sent,    Sent,    Sent,    Sent,    Sent]),
-            (Event::DisplacesGet(Shown),  [Checked, Stays,   Sent,    Sent,    Sent,    Sent]),
-            (Event::DisplacesGet(Hidden), [Deleted, Sent,    Sent,    Sent,    Sent,    Sent]),
-            (Event::DisplacesGet(Unread), [Deleted, Stays,   Sent,    Sent,    Sent,    Sent]),
-            (Event::StuckBehindStore,     [Both,    Stays,   Both,    Both,    Stays,   Stays]),
-            (Event::RefusedByRoutes,      [Checked, Stays,   Stays,   Checked, Stays,   Stays]),
-            (Event::Unsent(Shown),        [Deleted, Stays,   Deleted, Deleted, Stays,   Stays]),
-            (Event::Unsent(Unread),       [Deleted, Stays,   Deleted, Deleted, Stays,   Stays]),
-            (Event::Unsent(Hidden),       [Deleted, Stays,   Deleted, Deleted, Deleted, Stays]),
-            (Event::Unanswered(Shown),    [Both,    InDoubt, Both,    Deleted, Stays,   Stays]),
-            (Event::Unanswered(Unread),   [Both,    InDoubt, Both,    Deleted, Stays,   Stays]),
-            (Event::Unanswered(Hidden),   [Both,    InDoubt, Both,    Deleted, Deleted, Stays]),
-            (Event::NotStoredLate,        [Deleted, Stays,   Deleted, Deleted, Stays,   Stays]),
-            (Event::FailedAtProxy,        [Deleted, Deleted, Deleted, Deleted, Stays,   Stays]),
+            //                             set      add      replace  append   delete   incr     touch    get
+            (Event::LeftInPause(Shown),   [Stays,   Stays,   Stays,   Stays,   Sent,    Stays,   Sent,    Sent]),
+            (Event::LeftInPause(Hidden),  [Stays,   Stays,   Stays,   Stays,   Sent,    Stays,   Sent,    Sent]),
+            (Event::LeftInPause(Unread),  [Sent,    Sent,    Sent,    Sent,    Sent,    Sent,    Sent,    Sent]),
+            (Event::GivenUp,              [Sent,    Stays,   Sent,    Stays,   Sent,    Stays,   Sent,    Sent]),
+            (Event::DisplacesGet(Shown),  [Checked, Stays,   Sent,    Sent,    Sent,    Sent,    Sent,    Sent]),
+            (Event::DisplacesGet(Hidden), [Deleted, Sent,    Sent,    Sent,    Sent,    Sent,    Sent,    Sent]),
+            (Event::DisplacesGet(Unread), [Deleted, Stays,   Sent,    Sent,    Sent,    Sent,    Sent,    Sent]),
+            (Event::StuckBehindStore,     [Both,    Stays,   Both,    Both,    Both,    Stays,   Stays,   Stays]),
+            (Event::RefusedByRoutes,      [Checked, Stays,   Stays,   Stays,   Checked, Stays,   Stays,   Stays]),
+            (Event::Unsent(Shown),        [Deleted, Stays,   Deleted, Deleted, Deleted, Stays,   Stays,   Stays]),
+            (Event::Unsent(Unread),       [Deleted, Stays,   Deleted, Deleted, Deleted, Stays,   Stays,   Stays]),
+            (Event::Unsent(Hidden),       [Deleted, Stays,   Deleted, Deleted, Deleted, Deleted, Deleted, Stays]),
+            (Event::Unanswered(Shown),    [Both,    InDoubt, Both,    Both,    Deleted, Stays,   Stays,   Stays]),
+            (Event::Unanswered(Unread),   [Both,    InDoubt, Both,    Both,    Deleted, Stays,   Stays,   Stays]),
+            (Event::Unanswered(Hidden),   [Both,    InDoubt, Both,    Both,    Deleted, Deleted, Deleted, Stays]),
+            (Event::NotStoredLate,        [Deleted, Stays,   Deleted, Deleted, Deleted, Stays,   Stays,   Stays]),
+            (Event::FailedAtProxy,        [Deleted, Deleted, Deleted, Deleted, Deleted, Stays,   Stays,   Stays]),
         ];
         for (event, fates) in table {
             for (ops, fate) in columns.into_iter().zip(fates) {

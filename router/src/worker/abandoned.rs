@@ -5,7 +5,7 @@
 //!
 //! | wait | refused, and the item stays |
 //! |---|---|
-//! | under [`LONG_WAIT`] | as after a [pause](super::pauses): the stores whose client would read an error |
+//! | under [`LONG_WAIT`] | as after a [pause](super::pauses): the writes whose client would read an error, except deletes and touches |
 //! | longer | all that change an item, except deletes |
 
 use std::os::fd::AsFd as _;
@@ -88,7 +88,7 @@ mod tests {
             |wait, errors| Vec::from_iter(Op::ALL.into_iter().filter(|op| !is_refused(wait, *op, errors)));
         assert_eq!(carried_out(Wait::Short, Errors::Unread), Op::ALL);
         let awaited = carried_out(Wait::Short, Errors::Shown);
-        assert!(awaited.contains(&Op::Incr) && !awaited.contains(&Op::Set) && !awaited.contains(&Op::Add));
+        assert!(awaited.contains(&Op::Touch) && !awaited.contains(&Op::Set) && !awaited.contains(&Op::Incr));
         for errors in [Errors::Shown, Errors::Unread] {
             let left = carried_out(Wait::Long, errors);
             assert!(left.len() == 3 && [Op::Get, Op::Gets, Op::Delete].iter().all(|op| left.contains(op)));

@@ -94,7 +94,7 @@ impl Core {
                 if client.socket.holds_back() {
                     self.sessions.mark(id);
                 }
-                return;
+                return self.read_ahead(id);
             }
             match read(client, scratch) {
                 Ok((Read::Pending, _)) => return,
@@ -199,6 +199,7 @@ impl Core {
             ReadOutcome::Closing => input.len(),
         };
         input.advance(used);
+        self.note_parsed(id, used);
         if is_upload && used > 0 {
             self.end_upload(id, &mut input);
             self.flush_long_requests();
@@ -229,6 +230,7 @@ impl Core {
         {
             self.sessions.counters.paused.add(1);
             self.sessions.mark(id);
+            self.note_pause(id);
         }
     }
     /// Sends clients their replies and resumes paused clients that can continue. This may create more work:
@@ -319,6 +321,7 @@ impl Core {
 
     pub(super) fn disconnect(&mut self, id: ClientId) {
         self.leave_writes(id);
+        self.forget_unparsed(id);
         if let Some(mut client) = self.sessions.clients.remove(id) {
             self.lose_client(id);
             self.release_client_memory(&mut client);

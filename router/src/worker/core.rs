@@ -15,8 +15,10 @@ use super::batch_delay::BatchDelay;
 use super::retired_routes::RetiredRoutes;
 use super::writes::acks::AckQueue;
 use super::writes::clean_up::CleanUp;
+use super::writes::late_deletes::LateDeletes;
 use super::writes::overwrites::Overwrites;
 use super::writes::own_writes::OwnWrites;
+use super::writes::unparsed::HeldInputs;
 use crate::net::ready::{Readiness, SocketWaker, Token};
 use crate::route::engine::reloads::ConfigId;
 use crate::route::engine::task::{Mailbox, WorkerContext};
@@ -111,7 +113,9 @@ pub(crate) struct Core {
     /// The task that runs the next batch of `clean_up`.
     pub(super) cleaner: Option<TaskId>,
     pub(super) overwrites: Overwrites,
+    pub(super) late_deletes: LateDeletes,
     pub(super) own_writes: OwnWrites,
+    pub(super) held_inputs: HeldInputs,
     /// The client, key and size of each write that runs as a task, by task index.
     pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
     pub(super) batch_delay: BatchDelay,
@@ -206,7 +210,9 @@ impl Core {
             abandoned: None,
             cleaner: None,
             overwrites: Overwrites::default(),
+            late_deletes: LateDeletes::default(),
             own_writes: OwnWrites::default(),
+            held_inputs: HeldInputs::default(),
             writers: ahash::AHashMap::new(),
             dirty_servers: Vec::new(),
             nearest: None,
@@ -504,6 +510,7 @@ impl Core {
 
     pub(super) fn on_time(&mut self) {
         self.calls.worker.on_time();
+        self.check_held_inputs();
         walk::check_tasks(self);
         let mut dead = Vec::new();
         let all: Vec<_> = self.servers.iter().map(|(id, _)| id).collect();
@@ -561,7 +568,7 @@ impl Core {
             .min();
         nearer(
             nearer(servers, self.client_memory.check_at),
-            self.next_task_timer(),
+            nearer(self.held_inputs.check_at, self.next_task_timer()),
         )
     }
 

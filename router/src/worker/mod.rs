@@ -23,6 +23,7 @@ mod locks;
 mod outages;
 mod panics;
 mod pauses;
+mod read_ahead;
 mod request_sink;
 mod retired_routes;
 mod rounds;

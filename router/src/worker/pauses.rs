@@ -141,7 +141,6 @@ impl Core {
 
     /// Lets new requests wait for the read lease, and for the leases of these `servers`.
     pub(super) fn begin_recovery(&mut self, servers: Vec<Arc<ServerBacklog>>, deadline: Micros) {
-        self.calls.worker.departed.take();
         self.recovery = Some(Rc::new(Recovery {
             routes: Rc::clone(&self.closed) as Handle,
             gate: Arc::clone(&self.shared.gate),

@@ -18,6 +18,8 @@ use super::sessions::flow::Hold;
 use super::sessions::multiget_reply::{Multiget, Room};
 use super::sessions::reads::HeldRequest;
 use super::writes::acks::Waiter;
+use super::writes::own_writes::recipient;
+use crate::route::engine::requester::Requester;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::{Origin, PendingWrite, Task, TaskWaker};
 use crate::route::engine::walk::{self, ReplyTarget, RequestSink, RequestTable};
@@ -261,6 +263,10 @@ impl RequestSink for Core {
         })
     }
 
+    fn requester(&mut self, to: ReplyTo) -> Option<Requester> {
+        self.requester_of(to)
+    }
+
     fn close_for_bug(&mut self, to: ReplyTo) {
         self.end_write(to, Kind::ServerError);
         match to {
@@ -431,7 +437,17 @@ impl Core {
             && Fate::at(&server, (op, key), error).deletes()
             && !self.spares_item(to, &server)
         {
-            self.shared.invalidations.miss(&server, key);
+            let ledger = &self.shared.invalidations;
+            // A route may rely on the pending delete. So does a client that gets "not found" for `md` with `I`.
+            let is_plain = recipient(to).is_some() && server.set_failure() == FailureReply::Error;
+            if (op, error) != (Op::Delete, UpstreamError::Timeout)
+                || !is_plain
+                || host::without(host::Rule::LateRepliesEndDeletes)
+            {
+                ledger.miss(&server, key);
+            } else if let Some(pending) = Overwrite::of_late_delete(ledger, &server, key) {
+                self.late_deletes.begin(to, pending);
+            }
         }
     }
 
@@ -559,6 +575,12 @@ impl Core {
                 } => {
                     *used += body.len();
                     *to = entry.tag.to;
+                    if given_up
+                        && matches!(kind, Kind::Deleted | Kind::NotFound)
+                        && let Some(pending) = self.late_deletes.end(entry.tag.to)
+                    {
+                        pending.stored(&self.shared.invalidations);
+                    }
                     let reply = Parsed {
                         kind,
                         body,

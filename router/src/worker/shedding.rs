@@ -14,6 +14,7 @@ use servers::server::FailureReply;
 
 use super::core::Core;
 use super::writes::refused_writes::Refused;
+use crate::route::engine::requester::DROPPED;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::unix;
 use crate::route::engine::walk::{self, RequestSink as _};
@@ -219,15 +220,7 @@ impl Core {
 
     /// Answers a write with an error that leaves its item alone.
     pub(super) fn refuse(&mut self, request: &RequestRef<'_>, (to, quiet): (ReplyTo, bool)) {
-        let error = UpstreamError::Shed;
-        let gets = FailureReply::Error;
-        walk::begin(
-            self,
-            &fixed::route(Reply::Failed { error, gets }),
-            request,
-            to,
-            quiet,
-        );
+        walk::begin(self, &fixed::route(DROPPED), request, to, quiet);
     }
 
     /// Notes a `set` or `delete` whose error goes to `to`, if that is a client and no pending delete stands for it.
@@ -275,13 +268,14 @@ impl Core {
     /// Whether this is a delete whose error no application gets.
     fn is_owed_delete(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
         let is_applications = request.from != FROM_ROUTER && request.from != FROM_REGION;
-        request.op == Op::Delete && !(is_applications && self.waiting_client(to).is_some())
+        request.op == Op::Delete && !(is_applications && self.awaited_write(to).is_some())
     }
 
-    /// The client that reads, or has left before, the reply to the write that goes to `to`.
-    pub(super) fn waiting_client(&mut self, to: ReplyTo) -> Option<ClientId> {
-        let client = self.own_writes.get_mut(to)?.awaited_by?;
-        (self.errors_for((to, false)) == Errors::Shown).then_some(client)
+    /// The client of the write that replies to `to`, and when that write arrived. `None` if no reply is expected.
+    pub(super) fn awaited_write(&mut self, to: ReplyTo) -> Option<(ClientId, u64)> {
+        let own = self.own_writes.get_mut(to)?;
+        let awaited = (own.awaited_by?, own.began_us);
+        (self.errors_for((to, false)) == Errors::Shown).then_some(awaited)
     }
 
     fn refused(&self, request: &RequestRef<'_>) -> Refused {

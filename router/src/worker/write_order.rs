@@ -12,7 +12,9 @@ use super::core::Core;
 use super::writes::held_write::{Ended, HeldWrite};
 use super::writes::open_writes::{Arrival, Stage, Ticket};
 use super::writes::own_writes::{OwnWrite, recipient};
+use super::writes::unparsed::UnparsedWrite;
 use crate::route::engine::reloads::ConfigId;
+use crate::route::engine::requester::{Departure, Requester};
 use crate::route::engine::walk::{self, Way};
 use crate::route::engine::{Explanation, Handle, Tried};
 use crate::route::pool::server;
@@ -51,7 +53,12 @@ impl Core {
         if matches!(request.op, Op::Add | Op::Delete) {
             self.note_lock(id, request.op, arrival.key);
         }
-        let (ticket, stage) = self.common.writes.open.begin(arrival, prefix);
+        let unparsed = self.take_unparsed(id, arrival.key);
+        let open = &self.common.writes.open;
+        let (ticket, stage) = match unparsed {
+            Some(write) => (write.ticket, open.begin_reserved(write.ticket, arrival, prefix)),
+            None => open.begin(arrival, prefix),
+        };
         // The ticket comes first. A worker that has overtaken this one in a pause has then noticed that pause.
         if self.is_catching_up() && self.was_left_in_pause(id, request.op, (to, quiet)) {
             self.common
@@ -70,7 +77,7 @@ impl Core {
             recipient,
             OwnWrite {
                 ticket,
-                began_us: self.now_us(),
+                began_us: unparsed.map_or(arrival.at_us, |write| write.since_us),
                 awaited_by,
                 is_held,
                 is_conditional_delete: request.op == Op::Delete
@@ -82,8 +89,34 @@ impl Core {
         );
         match is_held {
             true => self.hold_write((ticket, way), follows_get, request, (to, quiet)),
+            false if unparsed.is_some() && self.is_given_up(to, request) => self.refuse(request, (to, quiet)),
             false => self.send_write((Some(id), ticket), root, request, (to, quiet)),
         }
+    }
+
+    /// The place that a client's next write has got while it was [unparsed](super::writes::unparsed).
+    #[inline]
+    fn take_unparsed(&mut self, id: ClientId, key: u64) -> Option<UnparsedWrite> {
+        let now_us = self.now_us();
+        let end = |ticket| self.common.writes.open.end(ticket, Kind::ServerError, now_us);
+        self.held_inputs.of(id)?.take(key, end)
+    }
+
+    /// The client that expects the reply to the write for which `to` works.
+    pub(super) fn requester_of(&mut self, to: ReplyTo) -> Option<Requester> {
+        let recipient = self.calls.recipient(to);
+        let (id, since_us) = self.awaited_write(recipient)?;
+        let client = self.sessions.clients.get(id);
+        Some(Requester {
+            departure: client.map_or_else(Departure::past, |client| client.departure.clone()),
+            since_us,
+            is_only_way: self.calls.is_only_way(to),
+        })
+    }
+
+    #[cold]
+    fn is_given_up(&mut self, to: ReplyTo, request: &RequestRef<'_>) -> bool {
+        (self.requester_of(to)).is_some_and(|requester| requester.has_given_up(request.op))
     }
 
     #[inline]
@@ -218,6 +251,7 @@ impl Core {
         };
         let serving = std::mem::replace(&mut self.serving, silent);
         match Ended::of(reply) {
+            _ if self.is_given_up(whom.0, request) => self.refuse(request, whom),
             Ended::InTurn => self.send_write((client, ticket), &root, request, whom),
             // The write fails at that server without being sent, so a failover route still goes on to its next child.
             Ended::SilentServer => {
@@ -270,13 +304,14 @@ impl Core {
 
     /// Lets later writes wait for those of a client that has closed its connection.
     pub(super) fn leave_writes(&self, id: ClientId) {
-        if (self.sessions.clients.get(id)).is_some_and(|client| !client.queue.is_empty()) {
+        let Some(client) = self.sessions.clients.get(id) else {
+            return;
+        };
+        client.departure.note();
+        if !client.queue.is_empty() {
             let own = self.own_writes.by_recipient.values();
             for own in own.filter(|own| own.awaited_by == Some(id)) {
                 self.common.writes.open.leave(own.ticket);
-                if self.calls.worker.needs_half && self.recovery.is_some() {
-                    self.calls.worker.departed.borrow_mut().insert(id.bits());
-                }
             }
         }
     }

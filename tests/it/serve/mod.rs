@@ -9,6 +9,7 @@ mod local_calls;
 mod membership;
 mod mistakes;
 mod networks;
+mod resends;
 mod restarts;
 mod site;
 mod staged;

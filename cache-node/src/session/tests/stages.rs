@@ -385,7 +385,10 @@ fn a_staged_touch_keeps_an_item_whose_former_ttl_ends_before_the_commit() {
             let Answer::Adopted { item, .. } = Answer::decode(&answer) else {
                 panic!("{answer:?}");
             };
-            assert_eq!(item.map(|item| (item.ttl, item.data)), Some((Some(48), &b"10"[..])));
+            assert_eq!(
+                item.map(|item| (item.ttl, item.data)),
+                Some((Some(48), &b"10"[..]))
+            );
         } else {
             talk.commit(FIRST);
             assert_eq!(talk.say("gets k~"), before);

@@ -30,6 +30,8 @@ pub struct ServerBacklog {
     pub(crate) is_greeted: AtomicBool,
     /// See [`has_stages`].
     pub(crate) has_stages: AtomicBool,
+    /// Set when a client's delete has timed out, until its late reply has had a chance to end the pending delete.
+    pub(crate) owes_late_delete: AtomicBool,
     pub(crate) router: RouterBehind,
     /// See [`ServerBacklog::is_set_aside`].
     pub(crate) is_set_aside: AtomicBool,
@@ -60,6 +62,7 @@ impl ServerBacklog {
             is_behind: Arc::default(),
             is_greeted: AtomicBool::new(false),
             has_stages: AtomicBool::new(false),
+            owes_late_delete: AtomicBool::new(false),
             router: RouterBehind::default(),
             is_set_aside: AtomicBool::new(false),
             readable_until: AtomicU64::new(u64::MAX),

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::{Reply, ReplyKind};
@@ -43,6 +44,8 @@ const HEAD_START: Duration = Duration::from_millis(100);
 const HEAD_START_TICK: Duration = Duration::from_millis(10);
 /// How often a member without a read lease checks whether it may delete again.
 const LEASE_TICK: Duration = Duration::from_millis(50);
+/// How long a server that answers again has for its late replies to deletes, before these are sent a second time.
+const LATE_REPLY_WAIT: Duration = Duration::from_millis(50);
 /// How long a deleter without work keeps its connection.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -309,6 +312,10 @@ impl Deleter {
                     state.will_empty(self.gate.number, &why);
                     state.add(self.gate.number, EVERYTHING);
                 }
+            }
+            if self.gate.owes_late_delete.swap(false, Ordering::Relaxed) {
+                self.ping(&mut connection, &[]).await?;
+                sleep(LATE_REPLY_WAIT).await;
             }
             let job = {
                 let mut state = self.ledger.state.lock();

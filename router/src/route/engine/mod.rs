@@ -15,6 +15,7 @@ pub(crate) mod own_deletes;
 pub(crate) mod queues;
 pub(crate) mod reloads;
 pub(crate) mod renewal;
+pub(crate) mod requester;
 pub(crate) mod step;
 pub(crate) mod task;
 pub(crate) mod walk;

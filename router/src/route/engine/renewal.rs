@@ -5,10 +5,9 @@ use std::time::Duration;
 use invalidation::Ledger;
 use invalidation::internal::lease_lapsed_for;
 use servers::clock::Micros;
-use servers::server::FailureReply;
 
+use super::requester::DROPPED;
 use super::{TaskContext, WorkerContext};
-use crate::wire::failure::UpstreamError;
 use crate::wire::fate::{Errors, Event, Fate};
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedRequest;
@@ -41,12 +40,9 @@ pub(crate) async fn await_renewal(ledger: &Ledger, cx: &TaskContext) {
     }
 }
 
-/// The reply to a store whose client has left during the wait. That client may have written the key again elsewhere.
+/// The reply to a member's write whose client has left during the wait. That client may have written the key again elsewhere.
 pub(crate) fn abandoned(request: &OwnedRequest, cx: &TaskContext) -> Option<Reply> {
-    let has_left = cx.worker().departed.borrow().contains(&cx.client?.bits());
-    let is_store = Fate::of(request.op, Event::LeftInPause(Errors::Shown)) == Fate::Forgotten;
-    (has_left && is_store).then_some(Reply::Failed {
-        error: UpstreamError::Shed,
-        gets: FailureReply::Error,
-    })
+    let has_left = cx.worker().needs_half && cx.requester.as_ref()?.departure.has_happened();
+    let is_forgotten = Fate::of(request.op, Event::LeftInPause(Errors::Shown)) == Fate::Forgotten;
+    (has_left && is_forgotten).then_some(DROPPED)
 }

@@ -28,6 +28,7 @@ use servers::server::{FailureReply, Server};
 use service::counter::Counter;
 
 use super::reloads::Reloads;
+use super::requester::{DROPPED, Requester};
 use super::{Answer, Handle, Route};
 use crate::counters::closed::ClosedConnections;
 use crate::counters::hot_keys::HotKeys;
@@ -114,8 +115,6 @@ pub(crate) struct WorkerContext {
     pub resumed_at: Cell<Micros>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,
-    /// The clients that have left with an unanswered write during the last wait for the read lease.
-    pub departed: RefCell<ahash::AHashSet<u64>>,
     /// When a request last timed out, or found its server marked down.
     pub stall_seen_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
@@ -414,6 +413,8 @@ pub(crate) struct TaskContext {
     pub client: Option<ClientId>,
     /// The client request that the task works for.
     pub origin: Option<Origin>,
+    /// Set if the task works for a write whose client expects a reply.
+    pub requester: Option<Requester>,
     subrequests: Subrequests,
     worker: Rc<WorkerContext>,
 }
@@ -429,6 +430,7 @@ impl TaskContext {
             task,
             client,
             origin: None,
+            requester: None,
             subrequests: Rc::clone(subrequests),
             worker: Rc::clone(worker),
         }
@@ -450,6 +452,19 @@ impl TaskContext {
         let to = ReplyTo::Task { id: self.task, place };
         self.begin(handle, request, to);
         subrequest
+    }
+
+    /// Whether the task's write [must be dropped](Requester::has_given_up).
+    pub(crate) fn is_given_up(&self, request: &OwnedRequest) -> bool {
+        (self.requester.as_ref()).is_some_and(|requester| requester.has_given_up(request.op))
+    }
+
+    /// Like [`Self::ask`], for a task that has only made its request wait.
+    pub(crate) fn pass_on(&self, handle: &Handle, request: &Rc<OwnedRequest>) -> Subrequest {
+        match self.is_given_up(request) {
+            true => self.answered(DROPPED),
+            false => self.ask(handle, request),
+        }
     }
 
     /// A subrequest that has its reply already.

@@ -27,6 +27,7 @@ use servers::clock::Micros;
 use servers::server::FailureReply;
 
 use super::deadline::Deadlines;
+use super::requester::Requester;
 use super::step::{Beside, Detached, RouteContext, Step, Tried};
 use super::task::{Origin, PendingWrite, Task, TaskContext, WorkerContext};
 use super::{Handle, own_deletes};
@@ -110,6 +111,11 @@ pub(crate) trait RequestSink {
 
     /// The client request that `to` ultimately replies to, if any.
     fn origin(&mut self, _to: ReplyTo) -> Option<Origin> {
+        None
+    }
+
+    /// The client that expects the reply to the write for which `to` works, if any.
+    fn requester(&mut self, _to: ReplyTo) -> Option<Requester> {
         None
     }
 
@@ -249,6 +255,17 @@ impl RequestTable {
         match self.recipient(to) {
             ReplyTo::Unread { .. } => ReplyTo::Discard,
             to => to,
+        }
+    }
+
+    /// Whether the request that replies to `to` is all that the routes have made of a client's request, and no handle waits
+    /// to try another child.
+    pub(crate) fn is_only_way(&self, to: ReplyTo) -> bool {
+        match to {
+            ReplyTo::Call(_) => false,
+            ReplyTo::Task { id, .. } => (self.tasks.get(id))
+                .is_some_and(|task| task.subrequests.borrow().len() == 1 && self.is_only_way(task.to)),
+            _ => true,
         }
     }
 
@@ -884,9 +901,15 @@ pub(crate) fn begin_task<C: RequestSink>(
     let subrequests = Rc::default();
     let client = sink.client(to);
     let origin = sink.origin(to);
+    let requester = if request.op.is_get() {
+        None
+    } else {
+        sink.requester(to)
+    };
     let id = sink.calls().tasks.insert_with(|id| {
         let mut cx = TaskContext::new(id, client, &subrequests, &worker);
         cx.origin = origin;
+        cx.requester = requester;
         let is_own = RequestRef::from(&request).is_own_delete();
         let answer = match is_own.then(|| handle.holders(&request.key)).flatten() {
             Some(holders) => own_deletes::everywhere(&holders, Rc::clone(&request), cx),

@@ -111,7 +111,7 @@ impl ClosedRoute {
         while self.gate.takes_requests() {
             if self.gate.is_open() {
                 let routes = Rc::clone(&self.routes.borrow());
-                return cx.ask(&routes, &request).await;
+                return cx.pass_on(&routes, &request).await;
             }
             if cx.now() >= deadline && cx.now().0 >= self.gate.starts_until.load(Ordering::Acquire) {
                 self.waits_from.set(cx.now().after(PAUSE_MAX));

@@ -59,7 +59,7 @@ impl Route for Recovery {
             }
             match abandoned(&request, &cx) {
                 Some(error) => error,
-                None => cx.ask(&self.routes, &request).await,
+                None => cx.pass_on(&self.routes, &request).await,
             }
         })
     }

@@ -22,6 +22,7 @@ use super::reservations::Reservation;
 use super::writes::Writes;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
+use crate::route::engine::requester::Departure;
 use crate::wire::ids::ClientId;
 
 /// Maximum outstanding requests per client. At the limit, the client is paused.
@@ -113,6 +114,7 @@ pub(crate) struct Client {
     /// Whether the client has closed its connection. Its replies are dropped, but writes that it already sent
     /// are still executed.
     pub hung_up: bool,
+    pub departure: Departure,
     /// A hash of the client's address, for routes that choose a child by it.
     pub from: u64,
     /// Whether the client is another router, which may use the routers' own items.
@@ -159,6 +161,7 @@ impl Client {
             sent_in: 0,
             closing: false,
             hung_up: false,
+            departure: Departure::default(),
             from,
             is_router: false,
             sender: None,

@@ -10,6 +10,7 @@
 //! | what happens | the `set` | its key |
 //! |---|---|---|
 //! | its client has left while the router was paused | is refused | keeps its item, because the client may have written it again elsewhere |
+//! | it waits [`unparsed`] behind another write of its client | has its place among the open writes all the same | |
 //! | an earlier write of the key is late, or its client has left | is a [`held_write`] until that one has ended | |
 //! | that wait reaches its deadline | fails | is in doubt until the earlier write has ended, and is then deleted |
 //! | it follows one of the [`shed_gets`] at an overloaded server, or the routes refuse it | is refused, and joins the [`refused_writes`] | is read by the [`clean_up`], and deleted unless the item is equal |
@@ -20,11 +21,13 @@
 pub(crate) mod acks;
 pub(super) mod clean_up;
 pub(super) mod held_write;
+pub(super) mod late_deletes;
 pub(super) mod open_writes;
 pub(super) mod overwrites;
 pub(super) mod own_writes;
 pub(super) mod refused_writes;
 mod shed_gets;
+pub(super) mod unparsed;
 
 /// The tables that all workers share, because any of them can get the next write of a key.
 #[derive(Default)]

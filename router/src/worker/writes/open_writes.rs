@@ -21,6 +21,8 @@ use crate::wire::request::Op;
 const SLOTS: usize = 512;
 /// A slot without writes keeps room for at most this many.
 const WRITES_KEPT: usize = 16;
+/// The most unparsed writes of one key. They run one after the other, so more would slow down a hot key.
+const UNPARSED_MAX: usize = 32;
 /// A write is late when it has taken this many times the round trip of its server, and at least so many microseconds.
 const LATE_FACTOR: u64 = 3;
 const LATE_MIN_US: u64 = 5_000;
@@ -44,9 +46,17 @@ pub(crate) struct Ticket {
     number: u64,
 }
 
+impl Ticket {
+    pub(crate) const fn has_key(self, key: u64) -> bool {
+        self.key == key
+    }
+}
+
 /// How far a write has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
+    /// It lies in its client's input, behind another write.
+    Unparsed,
     Waiting,
     Sent,
     /// Its route may need several round trips, or wait for a change of servers.
@@ -93,7 +103,32 @@ fn can_undo(earlier: Op, later: Op) -> bool {
     earlier != later || !matches!(later, Op::Add | Op::Cas | Op::Delete | Op::Incr | Op::Decr)
 }
 
+#[inline]
+fn prefix_of(arrival: Arrival, prefix: &[u8]) -> Box<[u8]> {
+    match arrival.op == Op::Set && !prefix.is_empty() {
+        true => prefix.into(),
+        false => Box::default(),
+    }
+}
+
 impl Slot {
+    #[inline]
+    fn push(&mut self, arrival: Arrival, prefix: Box<[u8]>, stage: Stage) -> Ticket {
+        self.last_number += 1;
+        let number = self.last_number;
+        self.writes.push_back(Write {
+            arrival,
+            prefix,
+            number,
+            stage,
+            has_left: false,
+            began_us: arrival.at_us,
+            delay: None,
+        });
+        let key = arrival.key;
+        Ticket { key, number }
+    }
+
     fn place(&self, ticket: Ticket) -> Option<usize> {
         match self.writes.front()?.number == ticket.number {
             true => Some(0),
@@ -199,27 +234,40 @@ impl OpenWrites {
     /// Notes a write. It is [`Stage::Waiting`] or [`Stage::Sent`].
     #[inline]
     pub(crate) fn begin(&self, arrival: Arrival, prefix: &[u8]) -> (Ticket, Stage) {
-        let prefix = match arrival.op == Op::Set && !prefix.is_empty() {
-            true => prefix.into(),
-            false => Box::default(),
-        };
+        let prefix = prefix_of(arrival, prefix);
         let mut slot = self.slot(arrival.key);
         let waits = slot.must_wait(arrival);
         let stage = if waits { Stage::Waiting } else { Stage::Sent };
         slot.waiting += u32::from(waits);
-        slot.last_number += 1;
-        let key = arrival.key;
-        let number = slot.last_number;
-        slot.writes.push_back(Write {
-            arrival,
-            prefix,
-            number,
-            stage,
-            has_left: false,
-            began_us: arrival.at_us,
-            delay: None,
+        (slot.push(arrival, prefix, stage), stage)
+    }
+
+    /// Notes a write that is [`Stage::Unparsed`], and late already. Returns `None` if its key has too many.
+    pub(crate) fn reserve(&self, arrival: Arrival) -> Option<Ticket> {
+        let mut slot = self.slot(arrival.key);
+        let is_alike = |write: &&Write| write.stage == Stage::Unparsed && write.arrival.key == arrival.key;
+        if slot.writes.iter().filter(is_alike).count() >= UNPARSED_MAX {
+            return None;
+        }
+        let ticket = slot.push(arrival, Box::default(), Stage::Unparsed);
+        slot.writes.back_mut()?.has_left = true;
+        slot.left += 1;
+        Some(ticket)
+    }
+
+    /// Like [`Self::begin`], for a write that has its place from [`Self::reserve`].
+    pub(crate) fn begin_reserved(&self, ticket: Ticket, arrival: Arrival, prefix: &[u8]) -> Stage {
+        let stage = self.with(ticket, |slot, place| {
+            let write = &mut slot.writes[place];
+            write.arrival.op = arrival.op;
+            write.arrival.routes = arrival.routes;
+            write.prefix = prefix_of(arrival, prefix);
+            write.stage = Stage::Waiting;
+            slot.waiting += 1;
+            slot.release(place, arrival.at_us);
+            slot.writes[place].stage
         });
-        (Ticket { key, number }, stage)
+        stage.unwrap_or(Stage::Sent)
     }
 
     /// Forgets a write that has its reply. If that is an error, the ledger has taken over.
@@ -326,13 +374,15 @@ impl OpenWrites {
         let is_superseded = (slot.writes.iter().rev())
             .take_while(|write| write.number > ticket.number)
             .filter(|write| write.arrival.key == ticket.key && write.arrival.op == Op::Set)
+            .filter(|set| set.stage != Stage::Unparsed)
             .any(|set| is_same_item(&set.prefix));
         (!is_superseded).then(note)
     }
 
     /// Whether a write of the same key may take longer than one reply of a server.
     pub(crate) fn has_steps(&self, ticket: Ticket) -> bool {
-        let has_steps = |write: &Write| matches!(write.stage, Stage::InSteps | Stage::InLine);
+        let has_steps =
+            |write: &Write| matches!(write.stage, Stage::Unparsed | Stage::InSteps | Stage::InLine);
         let slot = self.slot(ticket.key);
         (slot.writes.iter()).any(|write| write.arrival.key == ticket.key && has_steps(write))
     }
@@ -444,6 +494,22 @@ mod tests {
                 "{earlier:?} {has_left} {later:?} {key} {worker} {at_ms}"
             );
         }
+    }
+
+    #[test]
+    fn an_unparsed_write_keeps_its_place_and_a_hot_key_has_few_of_them() {
+        let table = Table::default();
+        let early = table.arrival(Op::Set, 0, 0);
+        let reserved = table.writes.reserve(early).unwrap();
+        let (later, _) = table.writes.begin(table.arrival(Op::Delete, 1, 1), b"");
+        assert_eq!(table.writes.begin_reserved(reserved, early, b""), Stage::Sent);
+        assert!(table.waits(later));
+        table.writes.end(reserved, Kind::Stored, 2 * MS);
+        assert!(!table.waits(later));
+        assert_eq!(
+            std::iter::from_fn(|| table.writes.reserve(early)).count(),
+            UNPARSED_MAX
+        );
     }
 
     #[test]

@@ -84,7 +84,11 @@ impl<'m> Asked<'m> {
         let mut changed = Vec::new();
         for (member, held, reply) in self.replies {
             let reply = reply.await;
-            let expiry = if held.is_item() { replaced_expiry(&reply) } else { None };
+            let expiry = if held.is_item() {
+                replaced_expiry(&reply)
+            } else {
+                None
+            };
             let (placeholder, had_item) = match Placeholder::of(reply, self.ended) {
                 Ok(placeholder) => (Some(placeholder), held.is_item()),
                 Err(failed @ Reply::Failed { .. }) => {

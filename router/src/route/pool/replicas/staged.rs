@@ -178,6 +178,10 @@ impl<'m> Write<'m> {
         }
         let votes = Vec::from_iter(self.ballots.borrow().iter().map(|ballot| ballot.vote));
         match verdict(self.request.op, &votes, self.replicas.len(), self.timing(&missed)) {
+            // The leader path drops it.
+            Verdict::Commit if self.cx.is_given_up(self.request) => {
+                Box::pin(self.abort(WritePath::Late, missed)).await
+            }
             Verdict::Commit => Staged::Done(self.commit()),
             Verdict::Refuse if self.request.op == Op::Add => {
                 Staged::Done(Reply::plain(Kind::NotStored, self.request))

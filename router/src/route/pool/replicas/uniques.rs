@@ -47,7 +47,15 @@ mod tests {
     #[test]
     fn a_tag_can_be_removed_and_keeps_a_unique_within_32_or_53_bits() {
         let tag = tag_of("a");
-        let edges = [1, 1 << 30, SHORT_MAX, 1 << 52, tag, tag & SHORT_MAX, tag & !SHORT_MAX];
+        let edges = [
+            1,
+            1 << 30,
+            SHORT_MAX,
+            1 << 52,
+            tag,
+            tag & SHORT_MAX,
+            tag & !SHORT_MAX,
+        ];
         for unique in edges.into_iter().flat_map(|edge| [edge - 1, edge, edge + 1]) {
             let seen = tagged(unique, tag);
             assert_eq!(tagged(seen, tag), unique);

@@ -42,6 +42,7 @@ use super::rivals::Rivals;
 use super::survey::{Batch, Survey};
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
+use crate::route::engine::requester::DROPPED;
 use crate::route::engine::task::{Subrequest, join_all, unix};
 use crate::route::pool::held::{Held, as_reply_to, is_done};
 use crate::wire::failure::UpstreamError;
@@ -88,6 +89,7 @@ struct Write<'m, 't> {
     cx: &'m TaskContext,
     /// Any request for the key.
     request: &'m Rc<OwnedRequest>,
+    is_given_up: &'m dyn Fn(usize) -> bool,
     lease: &'t KeyLease<'m>,
     missed: Missed<'m>,
     survey: Survey<'m>,
@@ -117,6 +119,8 @@ pub(super) struct Order<'m> {
     /// The first request of each batch.
     pub request: &'m Rc<OwnedRequest>,
     pub batch: Batch<'m>,
+    /// Whether the request in this place of the last batch must be dropped, because its client has given up.
+    pub is_given_up: &'m dyn Fn(usize) -> bool,
     pub purpose: Purpose,
     pub deadline: Micros,
 }
@@ -164,6 +168,7 @@ pub(super) async fn write<'m>(
             owners,
             cx,
             request,
+            is_given_up: order.is_given_up,
             lease: &lease,
             missed,
             placed: survey.placed.take().unwrap_or_default(),
@@ -267,6 +272,11 @@ impl<'m> Write<'m, '_> {
             && self.missed.withdrawal.is_none()
             && !self.lease.may_have_ended()
         {
+            let place = self.replies.len();
+            if (self.is_given_up)(place) {
+                self.replies.push(DROPPED);
+                continue;
+            }
             let request = self.for_leader(first);
             let refusal = self.refusal(&request);
             only_refuses &= refusal.is_some();
@@ -281,7 +291,9 @@ impl<'m> Write<'m, '_> {
             } else {
                 let has_company = request.op == Op::Set || self.survey.held.is_item() && !is_touch(&request);
                 let others = &rest[1..if has_company { alike(rest) } else { 1 }];
-                let others = others.iter().map(|other| self.for_leader(other));
+                let awaited =
+                    (others.iter().zip(place + 1..)).take_while(|(_, place)| !(self.is_given_up)(*place));
+                let others = awaited.map(|(other, _)| self.for_leader(other));
                 let run = Vec::from_iter([request].into_iter().chain(others));
                 let before = self.replies.len();
                 self.change(&run, run.len() == rest.len()).await;
@@ -633,7 +645,9 @@ impl<'m> Write<'m, '_> {
                 .replies
                 .extend(run.iter().map(|_| error.clone().failing_as(gets)));
         }
-        if self.lease.may_have_ended() || self.needs_new_lease {
+        // Step 2 can have waited for the other routers, and a client can have given up meanwhile.
+        let mut places = self.replies.len()..self.replies.len() + run.len();
+        if self.lease.may_have_ended() || self.needs_new_lease || places.any(self.is_given_up) {
             return;
         }
         let ended = cx.connections_ended();

@@ -21,7 +21,8 @@ use super::staged::{self, Aborted, Staged};
 use super::staging::Permit;
 use super::write::{Order, Purpose, Written, write};
 use crate::counters::write_paths::WritePath;
-use crate::route::engine::queues::{KeyQueues, Place};
+use crate::route::engine::queues::{KeyQueues, Place, Waiter};
+use crate::route::engine::requester::Requester;
 use crate::route::engine::{TaskContext, renewal};
 use crate::route::pool::held::Held;
 use crate::timeouts::{LEASE_AFTER_TIMEOUT, SHORT_DEFAULT};
@@ -37,9 +38,15 @@ const SHARDS: usize = 64;
 /// withdraw in step.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
+/// A write in the queue of its key.
+struct Queued {
+    request: OwnedRequest,
+    requester: Option<Requester>,
+}
+
 /// What the workers share for the writes to one pool. Gets use none of it.
 pub(super) struct SharedWrites {
-    queues: Box<[KeyQueues<OwnedRequest, Reply>]>,
+    queues: Box<[KeyQueues<Queued, Reply>]>,
     hasher: ahash::RandomState,
     rivals: Rivals,
 }
@@ -55,7 +62,7 @@ impl Default for SharedWrites {
 }
 
 impl SharedWrites {
-    fn queues(&self, key: &[u8]) -> &KeyQueues<OwnedRequest, Reply> {
+    fn queues(&self, key: &[u8]) -> &KeyQueues<Queued, Reply> {
         &self.queues[usize::try_from(self.hasher.hash_one(key) % SHARDS as u64).unwrap_or(0)]
     }
 }
@@ -94,7 +101,11 @@ impl Writes {
         }
         let arrived = cx.now();
         let queues = self.shared.queues(&request.key);
-        let place = queues.join(&request.key, OwnedRequest::clone(request), cx);
+        let queued = Queued {
+            request: OwnedRequest::clone(request),
+            requester: cx.requester.clone(),
+        };
+        let place = queues.join(&request.key, queued, cx);
         cx.worker().has_joined_line.set(true);
         let paths = &cx.worker().counters.write_paths;
         let answered = place.result().await;
@@ -154,7 +165,7 @@ impl Writes {
     async fn through_leader<'m>(
         &'m self,
         (request, mut purpose, arrived): (&Rc<OwnedRequest>, Purpose, Micros),
-        place: Place<'_, OwnedRequest, Reply>,
+        place: Place<'_, Queued, Reply>,
         mut aborted: Aborted<'m>,
         cx: &TaskContext,
     ) -> Reply {
@@ -164,12 +175,20 @@ impl Writes {
                 .max(cx.worker().resumed_at.get())
                 .after(self.lease_wait_max)
         };
-        let waiting = RefCell::default();
+        let waiting = RefCell::<Vec<Arc<Waiter<Queued, Reply>>>>::default();
         let batch = || {
             waiting.replace(place.waiting(BATCH_MAX));
             let waiting = waiting.borrow();
-            let others = waiting.iter().skip(1).map(|waiter| Rc::new(waiter.job.clone()));
+            let others = waiting
+                .iter()
+                .skip(1)
+                .map(|waiter| Rc::new(waiter.job.request.clone()));
             [Rc::clone(request)].into_iter().chain(others).collect()
+        };
+        let is_given_up = |place: usize| {
+            let waiting = waiting.borrow();
+            let Queued { request, requester } = &waiting[place].job;
+            (requester.as_ref()).is_some_and(|requester| requester.has_given_up(request.op))
         };
         let mut attempts = 0;
         while cx.now() < deadline() {
@@ -190,6 +209,7 @@ impl Writes {
             let order = Order {
                 request,
                 batch: &batch,
+                is_given_up: &is_given_up,
                 purpose: std::mem::replace(&mut purpose, Purpose::Commands),
                 deadline: deadline(),
             };
@@ -299,6 +319,7 @@ impl Writes {
         let order = Order {
             request,
             batch: &|| vec![Rc::clone(request)],
+            is_given_up: &|_| false,
             purpose: Purpose::EqualCopies,
             deadline: cx.now().after(self.lease_wait_max),
         };
@@ -327,6 +348,7 @@ impl Writes {
         let order = Order {
             request,
             batch: &|| vec![Rc::clone(request)],
+            is_given_up: &|_| false,
             purpose: Purpose::Recovery,
             deadline: cx.now().after(self.lease_wait_max),
         };

@@ -280,7 +280,7 @@ impl TransitionRoute {
         while cx.now() < deadline {
             let back = || self.moving.is_taken_back.load(Relaxed).then(|| Rc::clone(&old));
             if let Some(next) = self.in_next_phase(cx.worker()).or_else(back) {
-                return cx.ask(&next, &request).await;
+                return cx.pass_on(&next, &request).await;
             }
             cx.sleep(POLL).await;
         }
