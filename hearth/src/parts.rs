@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use cache_node::embedded::internal as node;
+use router::FlushPolicy;
 use router::embedded::internal as proxy;
-use router::{FlushPolicy, SyncPolicy};
 
 use crate::options::{Options, SERVER_PORT};
 
@@ -71,7 +71,6 @@ fn router_settings(options: &Options, name: &str) -> Result<proxy::RouterSetting
         // A get reads the replica in the router's zone first.
         zone: options.zone.as_deref().unwrap_or(name).parse()?,
         drain_timeout: ROUTER_DRAIN_TIMEOUT,
-        spool_sync: SyncPolicy::Each,
         flush_all_policy: FlushPolicy::Broadcast,
         admin_token: options.admin_token.clone(),
         auth_file: options.auth_file.clone(),
@@ -219,10 +218,7 @@ mod tests {
             (router.listen.to_string(), router.port),
             ("127.0.0.1".to_owned(), 11211)
         );
-        assert_eq!(
-            (router.spool_sync, router.flush_policy()),
-            (SyncPolicy::Each, FlushPolicy::Broadcast)
-        );
+        assert_eq!(router.flush_policy(), FlushPolicy::Broadcast);
         assert_eq!(node.config.listen[0].address.to_string(), "10.0.0.1:11212");
         let (proxy, node) =
             lines(&["--router-args", "-t 9 -p 1", "--server-args", "-p 2", "-m", "1g"]).unwrap();

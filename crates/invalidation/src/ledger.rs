@@ -71,6 +71,7 @@ pub struct LedgerConfig {
     pub limits: BacklogConfig,
     pub own_keys: OwnKeys,
     pub tls: Tls,
+    /// Has no effect, because pending deletes are always synced.
     pub sync: SyncPolicy,
     /// The directory in which pending deletes are saved (`--state`).
     pub folder: Option<PathBuf>,
@@ -188,8 +189,6 @@ pub struct Ledger {
     /// Those ids, from when their routers are known to have ended until their notices are taken over.
     pub(crate) succeeded: Mutex<Vec<String>>,
     pub(crate) bulletin: OnceLock<Arc<dyn Bulletin>>,
-    /// The boot id of the machine, unless each write to that directory is synced.
-    pub(crate) boot_id: Option<String>,
     /// A random id of this router process.
     pub(crate) run: String,
     /// How many processes of routers have answered as servers.
@@ -231,31 +230,17 @@ impl Ledger {
         ledger.own_keys = config.own_keys;
         ledger.tls = config.tls;
         if let Some(directory) = &config.folder {
-            let (mut storage, unassigned) = Storage::open(
-                config.disk.files(),
-                directory,
-                config.sync,
-                ledger.state.get_mut(),
-            )?;
+            let (mut storage, unassigned) =
+                Storage::open(config.disk.files(), directory, ledger.state.get_mut())?;
             if let Some(home) = home {
                 ledger.former_ids = storage.move_to(config.disk.files(), home)?;
             }
             ledger.lists_folder.clone_from(directory);
             ledger.router_id.clone_from(&storage.router_id);
-            let boot_id = host::internal::boot_id();
-            ledger.boot_id = if config.sync == SyncPolicy::Off {
-                boot_id
-            } else {
-                None
-            };
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
         }
-        ledger.gutter_keys = Arc::new(GutterKeys::open(
-            config.folder.as_deref(),
-            config.sync,
-            &config.disk,
-        )?);
+        ledger.gutter_keys = Arc::new(GutterKeys::open(config.folder.as_deref(), &config.disk)?);
         ledger.disk = Some(config.disk);
         Ok(Arc::new(ledger))
     }
@@ -290,7 +275,6 @@ impl Ledger {
             former_ids: Vec::new(),
             succeeded: Mutex::default(),
             bulletin: OnceLock::new(),
-            boot_id: None,
             run: format!("{:016x}", host::random::u64()),
             routers_met: AtomicU64::new(0),
             own_keys: OwnKeys::default(),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use invalidation::SyncPolicy;
 
 use super::{FlushPolicy, NO_PLAIN_PORT, Options, OwnZone, values};
 
@@ -38,7 +37,6 @@ pub struct RouterSettings {
     pub max_item_size: Option<usize>,
     pub zone: OwnZone,
     pub drain_timeout: Duration,
-    pub spool_sync: SyncPolicy,
     pub flush_all_policy: FlushPolicy,
     pub admin_token: Option<PathBuf>,
     /// The users of the router's clients, and the router's own credentials at the servers.
@@ -73,9 +71,6 @@ impl RouterSettings {
         }
         if is_left_out("drain_timeout") {
             options.drain_timeout = self.drain_timeout;
-        }
-        if is_left_out("spool_sync") {
-            options.spool_sync = self.spool_sync;
         }
         options.zone.get_or_insert(self.zone);
         options.flush_all_policy.get_or_insert(self.flush_all_policy);

@@ -426,10 +426,8 @@ pub struct Options {
     /// Example: --asynclog-disable
     #[arg(long, help_heading = heading::FAILURES, hide_short_help = true)]
     pub asynclog_disable: bool,
-    /// When pending deletes are forced to the disk
-    ///
-    /// Example: --spool-sync each
-    #[arg(long, default_value = "off", value_name = "WHEN", help_heading = heading::FAILURES, hide_short_help = true)]
+    /// Has no effect, because pending deletes are always synced
+    #[arg(long, default_value = "each", value_name = "WHEN", hide = true)]
     pub spool_sync: SyncPolicy,
     /// Timeout for server replies [default: 2s, or 1s with replicas or failover]
     ///

@@ -38,9 +38,9 @@ pub(crate) fn of(options: &Options) -> Vec<String> {
             "the router cannot save pending deletes: add --state DIR",
         ),
         (
-            options.spool_sync != usual.spool_sync && options.spool.is_none(),
-            "--spool-sync",
-            "the router saves no pending deletes: add --state DIR",
+            options.spool_sync != usual.spool_sync,
+            "--spool-sync off",
+            "pending deletes are always synced before the reply",
         ),
         (
             options.tls_client_ca.is_some() && !has_tls,
@@ -81,6 +81,8 @@ mod tests {
             ("--sharded h:1", None),
             ("--sharded h:1 --ttl-jitter 0", Some("--ttl-jitter has no effect")),
             ("--embedded 1 --ttl-jitter 0", None),
+            ("--sharded h:1 --spool-sync each", None),
+            ("--sharded h:1 --spool-sync off", Some("always synced")),
             ("--replicated h:1 --hash ketama", Some("--hash has no effect")),
             ("--sharded h:1 --tls-client-ca c", Some("add --tls-port")),
             ("--sharded h:1 --tls-client-ca c --tls-port 1", Some("-p off")),

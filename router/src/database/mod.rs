@@ -143,7 +143,6 @@ pub(crate) struct Database {
     state: Option<PathBuf>,
     /// The state directory, if any. It is set only after the pending-delete ledger has locked the directory.
     directory: OnceLock<Option<Folder>>,
-    survives: Survives,
     room: Arc<Semaphore>,
     orders: mpsc::Sender<Delete>,
     ordered: Mutex<Option<Orders>>,
@@ -197,7 +196,6 @@ impl Database {
             poll: (!options.disable_reload_configs).then_some(options.config_poll),
             state: options.spool.clone(),
             directory: OnceLock::new(),
-            survives: options.spool_sync.survives(),
             room: Arc::new(Semaphore::new(DELETES_MAX)),
             orders,
             ordered: Mutex::new(Some(Orders { deletes, tables })),
@@ -287,7 +285,7 @@ impl Database {
         if disk.run(move |files| files.read(&wanted)).await.is_err() {
             return Keys::new();
         }
-        let opened = KeyFile::open(path, "database", self.survives, disk).await;
+        let opened = KeyFile::open(path, "database", Survives::PowerFailure, disk).await;
         let _kept = disk.run(move |files| files.remove(&file)).await;
         opened.map(|(_, keys)| keys).unwrap_or_default()
     }

@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::impossible::Situation;
 use super::plan::{Directory, End, ErrorReply, Extra, FaultProfile, Process, Request, ServerKind};
 use super::world::{Broken, World};
-use crate::SyncPolicy;
 
 /// How often the simulation checks whether a process has ended. The next two constants limit the wait after a
 /// kill and after an orderly stop.
@@ -207,8 +206,7 @@ impl Faults {
                     self.has_lost_router.update(|has_lost| {
                         has_lost || matches!(directory, Directory::Empty | Directory::Copied)
                     });
-                    let is_unsynced = end == End::PowerFailure && world.cluster.sync != SyncPolicy::Each;
-                    let is_lost = directory != Directory::Same || is_unsynced || had_bad_disk;
+                    let is_lost = directory != Directory::Same || had_bad_disk;
                     world.routers[router].stopped_at.set(Some(ended));
                     if is_lost || end != End::Orderly {
                         world.routers[router].killed_at.set(Some(ended));

@@ -19,8 +19,8 @@ use super::member_plan::Join;
 use super::plan::{Cluster, Coordinator, End, FaultProfile, Plan};
 use super::story::{Verdict, eventually};
 use super::world::{Broken, World};
+use crate::OnPartition;
 use crate::role::Force;
-use crate::{OnPartition, SyncPolicy};
 
 /// Enough for eleven machines, or for five and two more in each event.
 const ADDRESSES: usize = 12;
@@ -69,7 +69,6 @@ impl Site {
             servers: 1,
             server_timeout: Duration::from_secs(1),
             router_dead_after: Duration::from_secs(60),
-            sync: SyncPolicy::Each,
             clocks_differ_ms: dice.pick(&[0, 200]),
             stages,
             ..Plan::draw(0).cluster

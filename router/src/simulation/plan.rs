@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use host::simulation::{Dice, Direction, DiskState, Link};
 
-use crate::{OnPartition, SyncPolicy};
+use crate::OnPartition;
 
 /// A plan's random events begin within this many milliseconds of its start.
 pub(super) const EVENTS_MS: u64 = 6000;
@@ -103,7 +103,6 @@ pub(super) struct Cluster {
     pub server_kind: ServerKind,
     pub server_timeout: Duration,
     pub router_dead_after: Duration,
-    pub sync: SyncPolicy,
     pub latency_max_ms: u64,
     /// Each machine's clock is ahead by up to this much.
     pub clocks_differ_ms: u64,
@@ -422,8 +421,11 @@ impl Cluster {
             server_kind: dice.pick(&[ServerKind::Node, ServerKind::SavingNode, ServerKind::Memcached]),
             server_timeout: Duration::from_millis(dice.pick(&[400, 1000])),
             router_dead_after: Duration::from_secs(dice.pick(&[5, 5, 5, 60])),
-            sync: dice.pick(&[SyncPolicy::Off, SyncPolicy::Each]),
-            latency_max_ms: dice.pick(&[0, 0, 1, 3, 10]),
+            latency_max_ms: {
+                // Without this draw, each seed that a test names would get another plan.
+                dice.below(2);
+                dice.pick(&[0, 0, 1, 3, 10])
+            },
             clocks_differ_ms: dice.pick(&[0, 0, 200, 5000]),
             names_ttl: None,
             has_tags: false,

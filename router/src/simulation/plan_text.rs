@@ -14,7 +14,7 @@ use super::plan::{
     Cluster, Coordinator, Directory, Edit, End, ErrorReply, Event, Extra, FaultProfile, OldMachine, Plan,
     Pool, Process, Request, ServerKind, Stores, Way, What,
 };
-use crate::{OnPartition, SyncPolicy};
+use crate::OnPartition;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -38,6 +38,10 @@ impl FromStr for Plan {
         let words =
             lines.flat_map(|line| line.split(|sign: char| !sign.is_alphanumeric() && !"._".contains(sign)));
         let words = &mut Words(words.filter(|word| !word.is_empty()).map(current_name).collect());
+        // Plans up to version 0.6.0 have one more field.
+        if let Some(place) = words.0.iter().position(|word| *word == "sync") {
+            words.0.drain(place..words.0.len().min(place + 2));
+        }
         let seed = words.after("seed")?;
         let has_commands = words.after("has_commands")?;
         let has_editors = words.0.pop_front_if(|word| *word == "has_editors").is_some();
@@ -173,7 +177,7 @@ plain!(bool, u8, u32, u64, usize);
 
 fields! {
     Cluster: profile, routers, workers, coordinator, on_partition, pool, copies, zones, extra, servers, server_kind,
-    server_timeout, router_dead_after, sync, latency_max_ms, clocks_differ_ms, names_ttl, has_tags, has_second_pool,
+    server_timeout, router_dead_after, latency_max_ms, clocks_differ_ms, names_ttl, has_tags, has_second_pool,
     layout, idle_router, hides_errors; stages
 }
 
@@ -184,7 +188,6 @@ enums! {
     Pool: Sharded, Replicated;
     Extra: Nothing, NearCache, Failover, Ejection, Rows, RowsAndRateLimit;
     ServerKind: Node, SavingNode, Memcached;
-    SyncPolicy: Off, Each;
     Process: Router(usize), Server(usize), Coordinator;
     End: Orderly, Kill, KillAfter(usize), PowerFailure;
     Directory: Same, Empty, Older, Copied;

@@ -11,7 +11,7 @@ use super::plan::{
     Request, ServerKind, Way, What,
 };
 use super::runner::{Runner, TRIES};
-use crate::{OnPartition, SyncPolicy};
+use crate::OnPartition;
 
 fn cluster(profile: FaultProfile, routers: usize) -> Cluster {
     Cluster {
@@ -1206,7 +1206,6 @@ fn the_name_of_a_server_without_requests_is_followed() {
 fn routes_switch_twice_while_the_coordinator_returns_with_older_records() {
     let cluster = Cluster {
         workers: 1,
-        sync: SyncPolicy::Off,
         latency_max_ms: 0,
         clocks_differ_ms: 200,
         has_second_pool: true,
@@ -1270,7 +1269,6 @@ fn a_set_that_fails_over_late_does_not_undo_a_later_delete() {
         workers: 2,
         extra: Extra::Failover,
         server_kind: ServerKind::Memcached,
-        sync: SyncPolicy::Each,
         latency_max_ms: 10,
         clocks_differ_ms: 200,
         ..cluster(FaultProfile::Storm, 1)
@@ -1293,7 +1291,6 @@ fn machines_swap_during_a_change_and_the_coordinator_loses_its_newest_records() 
         zones: 3,
         server_kind: ServerKind::Memcached,
         router_dead_after: Duration::from_mins(1),
-        sync: SyncPolicy::Each,
         latency_max_ms: 0,
         clocks_differ_ms: 200,
         names_ttl: Some(Duration::from_secs(1)),
@@ -1333,7 +1330,6 @@ fn names_swap_while_a_server_leaves_and_returns() {
         extra: Extra::Ejection,
         servers: 4,
         server_timeout: Duration::from_millis(400),
-        sync: SyncPolicy::Each,
         names_ttl: Some(Duration::from_secs(1)),
         ..cluster(FaultProfile::Storm, 1)
     };
@@ -1377,7 +1373,6 @@ fn a_leaving_server_that_cannot_be_read_from_the_start_leaves_no_old_value() {
     let cluster = Cluster {
         workers: 1,
         servers: 4,
-        sync: SyncPolicy::Off,
         latency_max_ms: 10,
         ..cluster(FaultProfile::Storm, 1)
     };
@@ -1412,7 +1407,6 @@ fn a_route_switch_waits_for_a_paused_router_while_no_server_answers() {
         workers: 1,
         coordinator: Coordinator::FirstRouter,
         server_kind: ServerKind::Memcached,
-        sync: SyncPolicy::Each,
         idle_router: Some(1),
         ..cluster(FaultProfile::Storm, 2)
     };
@@ -1452,7 +1446,6 @@ fn routes_change_on_a_slow_disk_while_no_server_answers() {
         server_kind: ServerKind::SavingNode,
         server_timeout: Duration::from_millis(400),
         router_dead_after: Duration::from_mins(1),
-        sync: SyncPolicy::Off,
         latency_max_ms: 0,
         clocks_differ_ms: 200,
         ..cluster(FaultProfile::Storm, 1)
@@ -1509,7 +1502,6 @@ fn machines_swap_and_a_restarted_router_gets_a_shorter_list() {
         zones: 3,
         server_kind: ServerKind::SavingNode,
         server_timeout: Duration::from_millis(400),
-        sync: SyncPolicy::Each,
         latency_max_ms: 0,
         names_ttl: Some(Duration::from_secs(5)),
         has_second_pool: true,

@@ -369,7 +369,6 @@ fn options(start: &Start, machine: Machine) -> Options {
         on_partition: cluster.on_partition,
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,
-        spool_sync: cluster.sync,
         set_errors: if cluster.hides_errors {
             SetErrors::Miss
         } else {

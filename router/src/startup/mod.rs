@@ -120,7 +120,7 @@ pub(crate) fn start(
         file,
     } = checked.assemble(&options, ledger, disk, coordinator, identity)?;
     let state = options.spool.as_deref().zip(shared.invalidations.state_disk());
-    (shared.live.outbox).open(options.spool_limit as u64, state, options.spool_sync)?;
+    (shared.live.outbox).open(options.spool_limit as u64, state)?;
     if admin.is_some() {
         shared.registry.misses.get_or_init(Default::default);
     }

@@ -34,7 +34,6 @@ impl Machine {
                 process: 0,
                 is_alive: false,
                 has_power: true,
-                power_failures: 0,
                 is_paused: false,
                 steps_left: None,
                 names: std::collections::BTreeMap::new(),
@@ -118,7 +117,6 @@ impl Machine {
             world.machines[self.0].has_power = false;
             world.kill(self);
             let state = &mut world.machines[self.0];
-            state.power_failures += 1;
             state.disk.lose_power(&mut state.dice);
         });
     }

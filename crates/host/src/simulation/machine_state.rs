@@ -28,7 +28,6 @@ pub(super) struct MachineState {
     pub(super) is_alive: bool,
     /// A machine without power does not even refuse connections.
     pub(super) has_power: bool,
-    pub(super) power_failures: u64,
     pub(super) is_paused: bool,
     /// The number of network or disk writes that are left until the simulated process crashes.
     pub(super) steps_left: Option<usize>,

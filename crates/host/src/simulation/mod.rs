@@ -139,10 +139,6 @@ pub(crate) fn unix() -> Duration {
     with(|world| BEGINNING + world.elapsed() + world.here().clock_ahead)
 }
 
-pub(crate) fn power_failures() -> u64 {
-    with(|world| world.here().power_failures)
-}
-
 pub(crate) fn random() -> u64 {
     with(|world| world.here().dice.roll())
 }

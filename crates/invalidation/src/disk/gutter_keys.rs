@@ -13,7 +13,7 @@ use host::disk::Disk;
 use parking_lot::Mutex;
 
 use crate::disk::key_file::{EVERY_KEY, KeyFile};
-use crate::disk::spool::{SpoolError, SyncPolicy};
+use crate::disk::spool::SpoolError;
 
 /// The most keys that are tracked as written to failover (gutter) pools. Each takes about 150 bytes plus the
 /// key.
@@ -82,11 +82,11 @@ pub struct GutterWrite<'k> {
 
 impl GutterKeys {
     /// Starts with the keys that an earlier process left in the state directory, which must be locked.
-    pub(crate) fn open(directory: Option<&Path>, sync: SyncPolicy, disk: &Disk) -> Result<Self, SpoolError> {
+    pub(crate) fn open(directory: Option<&Path>, disk: &Disk) -> Result<Self, SpoolError> {
         let Some(directory) = directory else {
             return Ok(Self::default());
         };
-        let opened = KeyFile::open_at_start(directory, "gutter", sync.survives(), disk);
+        let opened = KeyFile::open_at_start(directory, "gutter", disk);
         let (file, mut found) = opened.map_err(|source| SpoolError::Io {
             path: directory.join("gutter.keys"),
             source,
@@ -285,7 +285,7 @@ mod tests {
     use host::disk::Disk;
     use tokio::sync::oneshot;
 
-    use super::{Entry, Gutter, GutterKeys, KEYS_MAX, SyncPolicy};
+    use super::{Entry, Gutter, GutterKeys, KEYS_MAX};
 
     const GUTTER: Gutter = Gutter { route: 1, child: 1 };
 
@@ -329,7 +329,7 @@ mod tests {
             tempfile::tempdir().expect("a folder"),
             Disk::start().expect("a thread"),
         );
-        let start = || GutterKeys::open(Some(directory.path()), SyncPolicy::Each, &disk).expect("a file");
+        let start = || GutterKeys::open(Some(directory.path()), &disk).expect("a file");
         let keys = start();
         let waits = |key| keys.begin(key, GUTTER, || {}).is_some_and(|write| write.waits());
         let writes = async {

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use tracing::{error, warn};
 
 use crate::disk::record::{self, Next, Record};
-use crate::disk::spool::{SyncPolicy, if_possible};
+use crate::disk::spool::if_possible;
 
 /// The file is compacted when it has grown to this size, and to [`GROWTH_MAX`] times its compacted size.
 const COMPACT_MIN_BYTES: usize = 1024 * 1024;
@@ -80,28 +80,28 @@ impl KeyFile {
     ///
     /// # Errors
     /// The file cannot be read or rewritten.
-    pub(crate) fn open_at_start(
-        directory: &Path,
-        name: &str,
-        survives: Survives,
-        disk: &Disk,
-    ) -> io::Result<(Self, Keys)> {
-        Self::load(directory, name, survives, disk.clone(), disk.files())
+    pub(crate) fn open_at_start(directory: &Path, name: &str, disk: &Disk) -> io::Result<(Self, Keys)> {
+        Self::load(
+            directory,
+            name,
+            Survives::PowerFailure,
+            disk.clone(),
+            disk.files(),
+        )
     }
 
     /// Like [`KeyFile::open_at_start`]. A missing file is created only by the first change.
     pub(crate) fn open_without_creating(
         directory: &Path,
         name: &str,
-        survives: Survives,
         disk: &Disk,
     ) -> io::Result<(Self, Keys)> {
-        let place = Place::new(directory, name, survives);
+        let place = Place::new(directory, name, Survives::PowerFailure);
         match disk.files().read(&place.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Ok((Self::at(place, disk.clone(), 0), Keys::new()))
             }
-            _ => Self::open_at_start(directory, name, survives, disk),
+            _ => Self::open_at_start(directory, name, disk),
         }
     }
 
@@ -200,18 +200,6 @@ impl KeyFile {
                 });
                 compacted = length;
             }
-        }
-    }
-}
-
-impl SyncPolicy {
-    /// How durable an appended key is under this sync policy: whether it survives a process crash or a power
-    /// loss.
-    #[must_use]
-    pub fn survives(self) -> Survives {
-        match self == Self::Each {
-            true => Survives::PowerFailure,
-            false => Survives::ProcessCrash,
         }
     }
 }

@@ -15,7 +15,7 @@ use servers::server::Address;
 use tracing::{error, info, warn};
 
 use crate::disk::record::Record;
-use crate::disk::spool::{self, Recovered, Segments, Spool, SpoolError, SyncPolicy};
+use crate::disk::spool::{self, Recovered, Segments, Spool, SpoolError};
 use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::Pattern;
 use crate::notices::statement::LateWrites;
@@ -211,7 +211,6 @@ impl Written {
 #[derive(Debug)]
 pub(crate) struct Storage {
     spool: Spool,
-    survives: Survives,
     /// The segment files of each server, by the server's index in the ledger.
     segments: BTreeMap<usize, Segments>,
     pub router_id: String,
@@ -234,16 +233,11 @@ impl Storage {
     pub(crate) fn open(
         files: &dyn Files,
         directory: &Path,
-        sync: SyncPolicy,
         state: &mut LedgerState,
     ) -> Result<(Self, Unassigned), SpoolError> {
         let mut spool = Spool::open(files, directory)?;
         let mut storage = Self {
             router_id: spool.router_id(files, host::random::u64())?,
-            survives: match sync {
-                SyncPolicy::Off => Survives::ProcessCrash,
-                SyncPolicy::Each => Survives::PowerFailure,
-            },
             segments: BTreeMap::new(),
             spool,
         };
@@ -273,12 +267,6 @@ impl Storage {
             number: batch.number,
             ..Written::default()
         };
-        // Files of the old format are removed after conversion, so the new files must be synced to disk first.
-        let survives = if batch.converted.is_empty() {
-            self.survives
-        } else {
-            Survives::PowerFailure
-        };
         if let Err(error) = self.spool.complete(files) {
             let failed = batch
                 .parts
@@ -300,7 +288,7 @@ impl Storage {
             }
             let highest = part.added.iter().copied().max().unwrap_or(0);
             if highest.max(segments.highest()) > part.settled
-                && let Err(error) = segments.append(files, &part.bytes, highest, survives)
+                && let Err(error) = segments.append(files, &part.bytes, highest)
             {
                 written.error = Some(error.to_string());
                 written.failed.push((account, part.added));

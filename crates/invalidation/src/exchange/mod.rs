@@ -109,7 +109,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn new(process: String, router: String, boot_id: Option<String>, found_position: u64) -> Self {
+    pub(crate) fn new(process: String, router: String, found_position: u64) -> Self {
         Self {
             process,
             is_out_of_touch: false,
@@ -118,7 +118,6 @@ impl Exchange {
             is_leaving: false,
             own: Arc::new(Statement {
                 router,
-                boot_id,
                 found_position: Some(found_position),
                 ..Statement::default()
             }),
@@ -170,7 +169,6 @@ impl Exchange {
             .map(|(process, (version, _))| (process.clone(), *version));
         let mut next = Statement {
             router: self.own.router.clone(),
-            boot_id: self.own.boot_id.clone(),
             found_position: self.own.found_position,
             version: self.own.version,
             replaces: replaces.collect(),
@@ -203,8 +201,6 @@ impl Exchange {
             let routers = 1 + self.others.values().filter(|other| other.has_notices()).count();
             state.advance_position(POSITION_EVERY * u32::try_from(routers).unwrap_or(u32::MAX), now);
             next.saved_position = Some(state.journal.position.saved);
-            // An orderly reboot keeps the directory complete, and must empty no server.
-            next.boot_id.take_if(|_| self.is_leaving);
         }
         if std::mem::take(&mut self.must_repeat) || next != *self.own {
             next.version = terms.version;

@@ -26,25 +26,16 @@ struct Router {
 
 impl Router {
     fn new(process: &str) -> Self {
-        Self::in_boot(process, Some("1"))
+        Self::at_position(process, 0)
     }
 
-    fn in_boot(process: &str, boot_id: Option<&str>) -> Self {
-        Self::at_position(process, boot_id, 0)
-    }
-
-    fn at_position(process: &str, boot_id: Option<&str>, position: u64) -> Self {
+    fn at_position(process: &str, position: u64) -> Self {
         let mut state = LedgerState::new(1 << 20, AckOutcome::Durable);
         state.journal.position = Position::of_directory(position);
         state.standing = Some(Standing::default());
         state.number(&Address::written("h:1"));
         let router = process.split_once('-').map_or("", |(router, _)| router);
-        let exchange = Exchange::new(
-            process.to_owned(),
-            router.to_owned(),
-            boot_id.map(str::to_owned),
-            position,
-        );
+        let exchange = Exchange::new(process.to_owned(), router.to_owned(), position);
         Self {
             state,
             exchange,
@@ -281,33 +272,6 @@ fn known_pending_deletes_need_a_heartbeat_only_without_the_coordinator() {
 }
 
 #[test]
-fn a_closed_server_is_emptied_only_if_a_reboot_may_have_cut_the_pending_deletes() {
-    for (boot_id, is_whole, is_orderly, is_emptied) in [
-        (Some("1"), true, false, true),
-        (Some("1"), true, true, false),
-        (Some("1"), false, false, false),
-        (Some("2"), true, false, false),
-        (None, true, false, false),
-    ] {
-        let mut first = Router::in_boot("a-1", boot_id);
-        let mut second = Router::in_boot("a-2", Some("2"));
-        let mut b = Router::new("b");
-        for key in 0..if is_whole { 2000 } else { 10 } {
-            first.state.carry_over(0, key.to_string().as_bytes());
-        }
-        first.exchange.is_leaving = is_orderly;
-        second.state.add(0, b"a");
-        b.hears(&second.says());
-        b.hears(&first.says());
-        let sessions = ["a-2", "b"].map(String::from);
-        (b.exchange).bury(&mut b.state, &sessions.iter().collect(), DEAD_AFTER, b.now);
-        second.hears(&first.says());
-        let flushes = [second, b].map(|router| router.state.accounts[0].backlog.is_everything());
-        assert_eq!(flushes, [is_emptied; 2], "{boot_id:?}, {is_whole}, {is_orderly}");
-    }
-}
-
-#[test]
 fn a_closed_server_is_emptied_only_if_the_directory_lacks_a_position_that_was_saved() {
     for (is_saved, found, is_emptied) in [
         (true, Some(7), true),
@@ -319,7 +283,7 @@ fn a_closed_server_is_emptied_only_if_the_directory_lacks_a_position_that_was_sa
         // A rollback to a release without positions.
         (true, None, false),
     ] {
-        let mut first = Router::at_position("a-1", None, 7);
+        let mut first = Router::at_position("a-1", 7);
         first.closes_the_server();
         let position = &mut first.state.journal.position;
         assert_eq!(position.latest, 8);

@@ -155,9 +155,6 @@ impl Report {
 pub(crate) struct Statement {
     /// The id in the router's `--state` directory, which its next process has too. Empty without a directory.
     pub router: String,
-    /// The boot id of the router's machine, if a power failure can cost the last writes to that directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub boot_id: Option<String>,
     /// The [position](crate::pending::position) of that directory when this process started. Releases up to 0.4.0 have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found_position: Option<u64>,
@@ -181,11 +178,10 @@ pub(crate) struct Statement {
 impl Statement {
     /// Whether the directory of this process has all pending deletes that its `predecessor` has saved in it.
     pub(crate) fn has_all_keys_of(&self, predecessor: &Self) -> bool {
-        let has_lost_power = predecessor.boot_id.is_some() && self.boot_id != predecessor.boot_id;
         let is_restored = self.found_position.is_some()
             && self.found_position < predecessor.saved_position
             && !host::without(host::Rule::RestoredDirectoriesAreNoticed);
-        !has_lost_power && !is_restored
+        !is_restored
     }
 }
 

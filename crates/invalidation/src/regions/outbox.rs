@@ -15,7 +15,7 @@ use tracing::error;
 
 use super::queue::{Entry, Name, Queue};
 use crate::disk::key_file::{EVERY_KEY, KeyFile};
-use crate::disk::spool::{SpoolError, SyncPolicy};
+use crate::disk::spool::SpoolError;
 use crate::pending::ack::{Ack, AckOutcome};
 
 const FILE: &str = "regions";
@@ -87,17 +87,12 @@ pub struct Outbox {
 impl Outbox {
     /// Sets the size limit of all queues, and loads the deletes that an earlier process has left in `state`. That
     /// directory must be locked.
-    pub fn open(
-        &self,
-        limit_bytes: u64,
-        state: Option<(&Path, &Disk)>,
-        sync: SyncPolicy,
-    ) -> Result<(), SpoolError> {
+    pub fn open(&self, limit_bytes: u64, state: Option<(&Path, &Disk)>) -> Result<(), SpoolError> {
         self.limit_bytes.get_or_init(|| limit_bytes);
         let Some((directory, disk)) = state else {
             return Ok(());
         };
-        let opened = KeyFile::open_without_creating(directory, FILE, sync.survives(), disk);
+        let opened = KeyFile::open_without_creating(directory, FILE, disk);
         let (file, mut names) = opened.map_err(|source| SpoolError::Io {
             path: directory.join(format!("{FILE}.keys")),
             source,

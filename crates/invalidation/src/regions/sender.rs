@@ -174,7 +174,6 @@ mod tests {
     use servers::server::Server;
 
     use super::{BTreeMap, Ledger, ORPHANS_KEPT, Outbox, Region};
-    use crate::disk::spool::SyncPolicy;
 
     fn waiting(outbox: &Outbox) -> Vec<String> {
         let shown = |name: &[u8]| String::from_utf8_lossy(name).replace('\n', ",");
@@ -192,7 +191,7 @@ mod tests {
         );
         fs::copy(stored.join("regions.keys"), directory.path().join("regions.keys")).expect("copied");
         let outbox = Outbox::default();
-        (outbox.open(1 << 20, Some((directory.path(), &disk)), SyncPolicy::Each)).expect("it opens");
+        (outbox.open(1 << 20, Some((directory.path(), &disk)))).expect("it opens");
         let mut since = BTreeMap::new();
         outbox.drop_orphans(&[], &mut since);
         assert_eq!(

@@ -53,7 +53,6 @@ impl Cluster {
             exchange: RefCell::new(Exchange::new(
                 membership.process.clone(),
                 ledger.router_id.clone(),
-                ledger.boot_id.clone(),
                 found_position,
             )),
             ledger,

@@ -42,7 +42,7 @@ fn config(directory: &Path, marks: Option<Marks>) -> LedgerConfig {
         },
         own_keys: OwnKeys::default(),
         tls: Tls::default(),
-        sync: SyncPolicy::Off,
+        sync: SyncPolicy::Each,
         folder: Some(directory.to_owned()),
         disk: Disk::start().expect("a thread"),
     }

@@ -248,11 +248,20 @@ pub(crate) fn directory_name(server: &str) -> String {
     format!("{plain}.{:08x}", crc32fast::hash(server.as_bytes()))
 }
 
-/// When pending deletes are forced to the disk.
+/// The values of `--spool-sync`. Pending deletes are always synced before the client gets its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum SyncPolicy {
-    /// Not before the reply, but within seconds. They survive a crash of the router, but a power failure can lose the latest.
+    /// The same as `each`.
     Off,
-    /// Before the client gets its reply. They survive a power failure too.
+    /// Before the client gets its reply, so that they survive a power failure.
     Each,
+}
+
+impl SyncPolicy {
+    /// What a saved delete survives.
+    #[must_use]
+    #[deprecated(note = "every policy survives a power failure")]
+    pub fn survives(self) -> Survives {
+        Survives::PowerFailure
+    }
 }

@@ -58,18 +58,12 @@ impl Segments {
     }
 
     /// Appends records whose highest sequence number is `highest`. After an error, none of them is there.
-    pub(crate) fn append(
-        &mut self,
-        files: &dyn Files,
-        records: &[u8],
-        highest: u64,
-        survives: Survives,
-    ) -> io::Result<()> {
+    pub(crate) fn append(&mut self, files: &dyn Files, records: &[u8], highest: u64) -> io::Result<()> {
         if let Some(newest) = self.all.last_mut()
             && self.is_open
             && newest.length < SEGMENT_MAX_BYTES
         {
-            files.append(&newest.path, records, survives)?;
+            files.append(&newest.path, records, Survives::PowerFailure)?;
             newest.length += records.len() as u64;
             newest.highest = newest.highest.max(highest);
             return Ok(());
@@ -77,7 +71,7 @@ impl Segments {
         files.create_folder(&self.directory)?;
         let path = self.directory.join(format!("{:08}.debt", self.next_number));
         let bytes = [&self.header, records].concat();
-        files.append(&path, &bytes, survives)?;
+        files.append(&path, &bytes, Survives::PowerFailure)?;
         let length = bytes.len() as u64;
         self.all.push(Segment {
             path,

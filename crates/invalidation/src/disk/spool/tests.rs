@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use host::disk::{Disk, Survives};
+use host::disk::Disk;
 
 use super::{Spool, SpoolError};
 use crate::disk::record::Record;
@@ -60,19 +60,12 @@ fn what_was_pending_is_pending_after_a_restart_and_what_was_replayed_is_not() {
         let mut segments = spool.segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             segments
-                .append(
-                    disk().files(),
-                    &enqueued(sequence, key),
-                    sequence,
-                    Survives::ProcessCrash,
-                )
+                .append(disk().files(), &enqueued(sequence, key), sequence)
                 .expect("room");
         }
         let mut replayed = Vec::new();
         Record::Replayed { sequence: 2 }.write(&mut replayed);
-        segments
-            .append(disk().files(), &replayed, 0, Survives::ProcessCrash)
-            .expect("room");
+        segments.append(disk().files(), &replayed, 0).expect("room");
         segments.replayed(disk().files(), 2);
     }
     assert_eq!(found(directory.path()), (vec!["c".to_owned()], false));
@@ -91,7 +84,7 @@ fn a_torn_end_is_cut_off_and_written_on_from() {
         let spool = open(directory.path());
         let mut segments = spool.segments("n1");
         segments
-            .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
+            .append(disk().files(), &enqueued(1, "a"), 1)
             .expect("room");
     }
     let file = segment_files(directory.path()).pop().expect("a file");
@@ -110,7 +103,7 @@ fn a_torn_end_is_cut_off_and_written_on_from() {
             .pop()
             .expect("a server");
         segments
-            .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
+            .append(disk().files(), &enqueued(2, "b"), 2)
             .expect("room");
     }
     assert_eq!(
@@ -126,16 +119,14 @@ fn damage_in_the_middle_is_no_torn_end() {
         let spool = open(directory.path());
         spool
             .segments("n1")
-            .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
+            .append(disk().files(), &enqueued(1, "a"), 1)
             .expect("room");
         let (_, mut again) = spool
             .load(disk().files())
             .expect("readable")
             .pop()
             .expect("a server");
-        again
-            .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
-            .expect("room");
+        again.append(disk().files(), &enqueued(2, "b"), 2).expect("room");
     }
     let file = segment_files(directory.path()).remove(0);
     let mut bytes = std::fs::read(&file).expect("there");
@@ -154,9 +145,7 @@ fn damage_before_other_records_of_the_newest_file_is_no_torn_end() {
         let mut segments = open(directory.path()).segments("n1");
         for (sequence, key) in [(1, "a"), (2, "b"), (3, "c")] {
             let record = enqueued(sequence, key);
-            segments
-                .append(disk().files(), &record, sequence, Survives::ProcessCrash)
-                .expect("room");
+            segments.append(disk().files(), &record, sequence).expect("room");
         }
     }
     let file = segment_files(directory.path()).remove(0);
@@ -173,17 +162,17 @@ fn segments_are_removed_when_all_in_them_is_replayed() {
     let spool = open(directory.path());
     let mut segments = spool.segments("n1");
     segments
-        .append(disk().files(), &enqueued(1, "a"), 1, Survives::ProcessCrash)
+        .append(disk().files(), &enqueued(1, "a"), 1)
         .expect("room");
     segments
-        .append(disk().files(), &enqueued(2, "b"), 2, Survives::ProcessCrash)
+        .append(disk().files(), &enqueued(2, "b"), 2)
         .expect("room");
     segments.replayed(disk().files(), 1);
     assert_eq!(segment_files(directory.path()).len(), 1);
     segments.replayed(disk().files(), 2);
     assert_eq!(segment_files(directory.path()).len(), 0);
     segments
-        .append(disk().files(), &enqueued(3, "c"), 3, Survives::ProcessCrash)
+        .append(disk().files(), &enqueued(3, "c"), 3)
         .expect("room");
     assert_eq!(segments.disk_bytes(), 2 * 23 + 1 + 2);
 }
