@@ -11,7 +11,7 @@ use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
 use crate::args::Advertise;
-use crate::args::{CommandLine, FlushPolicy, Options, OwnServer};
+use crate::args::{CommandLine, FlushPolicy, Options, OwnServer, StateSource};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -26,6 +26,9 @@ const WINDOWS_MAX_BYTES: usize =
 /// Settings from the command line. They never change.
 #[derive(Debug)]
 pub(crate) struct Settings {
+    pub state: StateSource,
+    /// Whether the router announces itself on its servers as soon as it has started.
+    pub announces_at_once: bool,
     pub limits: RequestLimits,
     pub upstream: connection::UpstreamConfig,
     pub flush: FlushPolicy,
@@ -130,6 +133,8 @@ impl Settings {
             options: shown_options(options, threads),
             member: line.host.as_ref().map(|host| host.presence.clone()),
             own_server: line.host.as_ref().and_then(|host| host.own_server.clone()),
+            state: line.state.clone(),
+            announces_at_once: line.is_installed,
             stages_writes: line.stages_writes,
             needs_half: line.host.is_some()
                 && options.coordinator.is_some()

@@ -20,6 +20,7 @@ use servers::clock;
 use servers::health::eject::Ejected;
 use tokio::sync::watch;
 
+use crate::args::StateSource;
 use crate::counters::Registry;
 use crate::counters::pools::Pools;
 use crate::database::{Connect, Database};
@@ -266,6 +267,29 @@ impl Shared {
             (None, Some(_)) => "this router".to_owned(),
             (None, None) => "no router yet".to_owned(),
         })
+    }
+
+    /// Why the router cannot save its state now, although it is meant to.
+    pub(crate) fn state_error(&self) -> Option<String> {
+        if let StateSource::Unusable(why) = &self.settings.state {
+            return Some(why.clone());
+        }
+        let (_, error) = self.invalidations.disk();
+        error.or_else(|| self.change.progress.borrow().save_error.clone())
+    }
+
+    /// Announces this router on its servers, and looks for the other routers there.
+    pub(crate) async fn compare_lists(&self) {
+        let config = self.config.load_full();
+        // An outdated view lacks the routers that have restarted since.
+        let view = (self.cluster.as_ref()).map(|cluster| match self.lacks_coordinator() {
+            true => Arc::default(),
+            false => Arc::clone(&cluster.view.lock()),
+        });
+        let cluster = view
+            .as_deref()
+            .map(|view| (self.control_settings.id.as_str(), view));
+        (self.server_lists.compare(&config, &self.settings.tls, cluster)).await;
     }
 
     /// Whether the router has a coordinator, and cannot use it.

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 
 from kit import BIN as BIN
 from kit import free_port as free_port
+from kit import own_state
 
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -26,7 +27,7 @@ class Server:
         else:
             command = [str(BIN / program)]
         command += ["-l", "127.0.0.1", "-p", str(port), "-t", "1", *flags]
-        process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        process = stack.enter_context(subprocess.Popen(command, env=own_state(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         stack.callback(process.kill)
         deadline = time.monotonic() + 30
         while True:

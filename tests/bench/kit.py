@@ -27,6 +27,11 @@ SLICE_SECONDS = 0.25
 # `tests/bench/all` sets this variable to a file. `table` appends each table to it, as one line of JSON.
 TABLES_VARIABLE = "HEARTH_BENCH_TABLES"
 
+# The default state directories of this run's routers, which end with it.
+STATES = tempfile.TemporaryDirectory(prefix="hearth-bench-", ignore_cleanup_errors=True)
+os.environ["XDG_STATE_HOME"] = STATES.name
+os.environ.pop("STATE_DIRECTORY", None)
+
 # 100,000 keys of 32 bytes, values of 100, 50 connections.
 SHAPE = ["-K", "32", "-d", "100", "--key-maximum", "100000", "-c", "50"]
 MODES = {
@@ -148,6 +153,11 @@ class Backend(Protocol):
     port: int
 
 
+def own_state() -> dict[str, str]:
+    """The environment for a process that must not find the state of an earlier router on its port."""
+    return {**os.environ, "XDG_STATE_HOME": tempfile.mkdtemp(dir=STATES.name)}
+
+
 class Server:
     """One process under measurement. Core 0 is the servers', core 1 the client's and the backends'."""
 
@@ -161,6 +171,7 @@ class Server:
         self.log = tempfile.TemporaryFile()
         self.process = subprocess.Popen(
             [*wrap, *argv],
+            env=own_state(),
             stdin=subprocess.DEVNULL,
             stdout=self.log,
             stderr=self.log,

@@ -23,6 +23,7 @@ mod database_postgres;
 mod database_restarts;
 mod database_rows;
 mod database_tls;
+mod default_state;
 mod delete_replay;
 mod deployments;
 mod discovery;

@@ -138,6 +138,8 @@ impl Host {
             .arg(ENTER)
             .arg(binary)
             .args(line.iter().map(AsRef::as_ref))
+            .env("XDG_STATE_HOME", self.root.path().join("state"))
+            .env_remove("STATE_DIRECTORY")
             .env("KUBERNETES_SERVICE_HOST", "10.0.0.1")
             .env("KUBERNETES_SERVICE_PORT", "443");
         self.spawn(&mut command)

@@ -179,7 +179,9 @@ impl Process {
         let port = ports::unused().to_string();
         let admin = format!("127.0.0.1:{}", ports::unused());
         let listen: &[&str] = match program {
-            Program::CacheNode | Program::Router => &["-p", &port, "-l", "127.0.0.1", "--admin", &admin],
+            Program::CacheNode => &["-p", &port, "-l", "127.0.0.1", "--admin", &admin],
+            // On port 0, a router stores nothing on its servers at the start, so tests can count their items.
+            Program::Router => &["-p", "0", "-l", "127.0.0.1", "--admin", &admin],
             // memcached refuses to run as root without `-u`.
             Program::Memcached | Program::CurrentMemcached => {
                 &["-p", &port, "-l", "127.0.0.1", "-U", "0", "-u", "root"]
@@ -196,9 +198,8 @@ impl Process {
     /// Starts a router with the timeouts that it has if no option gives any.
     #[track_caller]
     pub fn start_router_with_defaults(args: &[&str]) -> Self {
-        let port = ports::unused().to_string();
         let admin = format!("127.0.0.1:{}", ports::unused());
-        let args = [&["-p", &port, "-l", "127.0.0.1", "--admin", &admin], args].concat();
+        let args = [&["-p", "0", "-l", "127.0.0.1", "--admin", &admin], args].concat();
         Self::spawn_exactly(Program::Router, &args, &[]).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
@@ -239,6 +240,9 @@ impl Process {
             .stderr(stderr);
         command
             .env("MEMCACHED_PORT_FILENAME", &port_file)
+            // Each process has a default state directory of its own, which ends with it.
+            .env("XDG_STATE_HOME", scratch.path())
+            .env_remove("STATE_DIRECTORY")
             .envs(env.iter().copied())
             .env_remove("RUST_LOG");
         let child = command.spawn().map_err(|error| format!("spawn: {error}"))?;
@@ -447,8 +451,11 @@ impl Drop for Process {
 #[track_caller]
 pub fn run_to_end(program: Program, args: &[&str]) -> (Option<i32>, String, String) {
     let binary = program.locate().unwrap_or_else(|error| panic!("{error}"));
+    let state = TempDir::new().expect("a scratch folder");
     let output = Command::new(binary)
         .args(args)
+        .env("XDG_STATE_HOME", state.path())
+        .env_remove("STATE_DIRECTORY")
         .stdin(Stdio::null())
         .output()
         .expect("the program starts");

@@ -65,6 +65,14 @@ pub enum Marks {
     Durable,
 }
 
+/// Whether another process takes a router's place when it ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lifetime {
+    Lasting,
+    /// The router belongs to a test or a demonstration, so pending deletes in its memory are enough.
+    Throwaway,
+}
+
 /// The settings of a ledger.
 #[derive(Debug, Clone)]
 pub struct LedgerConfig {
@@ -217,16 +225,23 @@ pub struct Ledger {
     pub(crate) given_up: Mutex<BTreeSet<String>>,
     pub(crate) peers: watch::Sender<Peers>,
     durable: bool,
+    /// Whether the router is not meant to be restarted.
+    is_throwaway: bool,
 }
 
 impl Ledger {
     /// Opens the ledger. With a directory, it locks the directory and loads the saved entries.
     pub fn open(config: LedgerConfig) -> Result<Arc<Self>, SpoolError> {
-        Self::open_at(config, None)
+        Self::open_at(config, None, Lifetime::Throwaway)
     }
 
-    fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Self>, SpoolError> {
+    fn open_at(
+        config: LedgerConfig,
+        home: Option<&str>,
+        lifetime: Lifetime,
+    ) -> Result<Arc<Self>, SpoolError> {
         let mut ledger = Self::new(config.limits, config.folder.is_some());
+        ledger.is_throwaway = lifetime == Lifetime::Throwaway;
         ledger.own_keys = config.own_keys;
         ledger.tls = config.tls;
         if let Some(directory) = &config.folder {
@@ -297,6 +312,7 @@ impl Ledger {
             }),
             limits,
             durable,
+            is_throwaway: true,
         }
     }
 
@@ -767,6 +783,12 @@ impl Ledger {
         self.durable || self.limits.marks == Some(Marks::Durable)
     }
 
+    /// Whether a write that has missed a replica fails unless its pending delete survives the end of this process.
+    #[doc(hidden)]
+    pub fn must_survive(&self) -> bool {
+        self.survive() || !self.is_throwaway
+    }
+
     /// Whether a delete that missed a server may be acknowledged once it is saved as pending. It may not if
     /// routers without a coordinator could read the old value meanwhile.
     pub fn stand_for_deletes(&self) -> bool {
@@ -845,11 +867,15 @@ impl Ledger {
 
 /// Who the router is among the others.
 pub(crate) mod identity {
-    use super::{Arc, Bulletin, Ledger, LedgerConfig, SpoolError};
+    use super::{Arc, Bulletin, Ledger, LedgerConfig, Lifetime, SpoolError};
 
     /// Like [`Ledger::open`]. A directory that was last used in another `home` gets a new router id, and keeps its entries.
-    pub fn open_at(config: LedgerConfig, home: Option<&str>) -> Result<Arc<Ledger>, SpoolError> {
-        Ledger::open_at(config, home)
+    pub fn open_at(
+        config: LedgerConfig,
+        home: Option<&str>,
+        lifetime: Lifetime,
+    ) -> Result<Arc<Ledger>, SpoolError> {
+        Ledger::open_at(config, home, lifetime)
     }
 
     pub fn former_ids(ledger: &Ledger) -> Vec<String> {

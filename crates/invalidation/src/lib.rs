@@ -67,6 +67,7 @@ pub mod internal {
     };
     pub use crate::keys::own_items::lasting::lasting_names;
     pub use crate::keys::own_items::leases::{is_key_lease, lease_of};
+    pub use crate::ledger::Lifetime;
     pub use crate::ledger::identity::{disown, former_ids, open_at, set_bulletin, succeed};
     pub use crate::notices::bulletin::Bulletin;
     pub use crate::pending::gate::{

@@ -18,6 +18,9 @@ use crate::text::{paragraph, printable_json};
 
 /// Longer than the router takes for its slowest answer, which may wait for DNS.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// The status of a resize that the router has not begun, because it does not know yet whether another router still runs.
+const TOO_EARLY: u16 = 425;
+const TOO_EARLY_MAX: Duration = Duration::from_secs(40);
 /// The router that a command asks if none is named.
 const USUAL_ROUTER: &str = "127.0.0.1:9311";
 /// The token that a command sends to a router on this machine if none is named. The manual puts it there.
@@ -107,7 +110,27 @@ impl Session {
     }
 
     fn request(&self, method: &str, path: &str, body: &str) -> Result<Value, Failure> {
-        let answer = request_within(TIMEOUT, method, &self.address, path, body, self.token.as_ref());
+        let ask = || request_within(TIMEOUT, method, &self.address, path, body, self.token.as_ref());
+        let is_early = |answer: &Result<_, _>| {
+            matches!(
+                answer,
+                Err(RequestError::Status {
+                    status: TOO_EARLY,
+                    ..
+                })
+            )
+        };
+        let deadline = host::clock::now() + TOO_EARLY_MAX;
+        let mut answer = ask();
+        if is_early(&answer) {
+            let why =
+                "another router has used these servers lately, and may still run. This takes up to 25 s.";
+            self.remark(&paragraph("Waiting: ", why));
+        }
+        while is_early(&answer) && host::clock::now() < deadline {
+            pause(Duration::from_secs(1));
+            answer = ask();
+        }
         let answer = answer.map_err(|error| self.explain(error))?;
         serde_json::from_str(&answer).map_err(|_no_json| self.no_router())
     }

@@ -178,7 +178,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Router {{ $labels.instance }} refused its new configuration and still uses the former one."
-          description: "The changes in the file have no effect. Without --state, the router does not start again until the file is correct."
+          description: "The changes in the file have no effect. Without a state directory, the router does not start again until the file is correct."
           runbook_url: ops/runbook/RouterConfigRefused.md
       - alert: ChangeWaits
         expr: max by (cluster, instance) (router_change_needs_force) > 0

@@ -14,7 +14,7 @@ use servers::server::NamedAddress;
 
 use super::body::Posted;
 use super::change::{default_pool, expect_server, note_on_reach};
-use super::{Admin, Answer, Refusal, answer, bad, new_address, preview};
+use super::{Admin, Answer, Refusal, answer, bad, edit_guard, new_address, preview};
 use crate::control::{KeyMigration, Latest, ListChange};
 use crate::route::config::definition::{Definition, ServerList};
 use crate::route::tree::Config;
@@ -71,6 +71,10 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
     }
     if let Some(why) = admin.shared.why_unready() {
         return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
+    }
+    // A preview also helps those who edit files instead.
+    if !request.dry_run {
+        edit_guard::check(&admin.shared).await?;
     }
     let (latest, exclusive) = admin.control.begin_edit().await?;
     let before = checked(admin, latest.definition.clone()).await?;
@@ -188,7 +192,7 @@ fn notes(admin: &Admin, latest: &Latest, pool: &str) -> Vec<String> {
             "the router keeps the new servers, also after a restart. Its configuration still has the former list, and only an edit of that list or POST /reload puts it in force again"
                 .to_owned(),
         ),
-        None => Some("the router has no --state: after a restart, it uses the servers of its configuration".to_owned()),
+        None => Some("the router has no state directory: after a restart, it uses the servers of its configuration".to_owned()),
     };
     lasts.into_iter().chain(note_on_reach(admin, pool)).collect()
 }

@@ -10,6 +10,7 @@ mod coordinator;
 mod delete;
 mod delete_key;
 mod edit;
+mod edit_guard;
 mod event_line;
 mod forecast;
 mod former;
@@ -539,8 +540,9 @@ async fn spool(State(admin): State<Admin>) -> Response {
 
 fn pending(admin: &Admin) -> Invalidations {
     let invalidations = &admin.shared.invalidations;
-    let (disk_bytes, write_error) = invalidations.disk();
-    let write_error = write_error.or_else(|| admin.shared.change.progress.borrow().save_error.clone());
+    let (disk_bytes, _) = invalidations.disk();
+    let write_error = admin.shared.state_error();
+    let directory = recorder::state_directory(&admin.shared).and_then(|path| std::path::absolute(path).ok());
     let now = clock::unix().as_secs();
     let servers = admin.shared.pending().into_iter().map(|status| {
         build!(Pending {
@@ -570,6 +572,7 @@ fn pending(admin: &Admin) -> Invalidations {
         servers: servers.collect(),
         more: more! {
             "router": invalidations.router_id,
+            "directory": directory.as_deref().and_then(std::path::Path::to_str),
             "limit_bytes": invalidations.limits.limit_bytes,
             "disk_bytes": disk_bytes,
         },

@@ -12,6 +12,20 @@ use super::member::Host;
 use super::member_settings::RouterSettings;
 use super::{LOG_FORMAT, NO_PLAIN_PORT, NO_STAGED_WRITES, Options, STRICT, command, mcrouter, values};
 
+/// Where a router's state directory comes from, or why it has none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum StateSource {
+    /// `--state`.
+    Given,
+    Default,
+    /// The router has port 0 or embedded nodes, or is a part of another program. No process continues its work.
+    Throwaway,
+    /// `--asynclog-disable`.
+    Disabled,
+    /// The default directory cannot be used, for this reason.
+    Unusable(String),
+}
+
 /// All options of a router.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
@@ -30,6 +44,11 @@ pub(crate) struct CommandLine {
     /// False with `--no-staged-writes`.
     pub stages_writes: bool,
     pub host: Option<Host>,
+    pub state: StateSource,
+    /// Whether the configuration in the state directory may stand in for a file that has an error.
+    pub has_saved_config: bool,
+    /// Whether the router has an address that a restart keeps, and is no member.
+    pub is_installed: bool,
 }
 
 impl From<Options> for CommandLine {
@@ -43,6 +62,12 @@ impl From<Options> for CommandLine {
             log_format: Format::default(),
             stages_writes: true,
             host: None,
+            state: match options.spool {
+                Some(_) => StateSource::Given,
+                None => StateSource::Throwaway,
+            },
+            has_saved_config: true,
+            is_installed: false,
             options,
         }
     }
@@ -102,9 +127,14 @@ impl CommandLine {
                 list.retain(|name| !name.is_empty());
             }
         }
-        if options.asynclog_disable {
+        let state = if options.asynclog_disable {
             options.spool = None;
-        }
+            StateSource::Disabled
+        } else if options.spool.is_some() {
+            StateSource::Given
+        } else {
+            StateSource::Default
+        };
         let is_default = |option| matches.value_source(option) == Some(ValueSource::DefaultValue);
         Ok(Self {
             options,
@@ -116,6 +146,9 @@ impl CommandLine {
             log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
             stages_writes: !matches.get_flag(NO_STAGED_WRITES),
             host: None,
+            state,
+            has_saved_config: true,
+            is_installed: false,
         })
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 pub use advertise::Advertise;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
-pub(crate) use command_line::CommandLine;
+pub(crate) use command_line::{CommandLine, StateSource};
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 use invalidation::SyncPolicy;
@@ -163,7 +163,7 @@ pub struct Options {
     pub drain_timeout: Duration,
     /// Replace the running router that has this admin address
     ///
-    /// Use this for an upgrade without refused connections. The new router takes over the port and the --state directory.
+    /// Use this for an upgrade without refused connections. The new router takes over the port and the state directory.
     /// The old router answers the requests that it has received, and then closes its connections.
     ///
     /// Example: --take-over 127.0.0.1:9311
@@ -411,23 +411,27 @@ pub struct Options {
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub rollout_time: Duration,
 
-    /// Keep pending deletes over restarts
+    /// The directory for the state that outlasts a restart
     ///
-    /// Always set this in production. The directory holds the deletes that unreachable servers have missed. It also holds
-    /// the last valid configuration, so that the router starts when the file has an error. Without this option, a router
-    /// forgets pending deletes when it stops, and a delete that misses a replica is an error. The option is also called
-    /// --spool and --async-dir.
+    /// It holds the deletes that unreachable servers have missed, and the servers after a resize. It also holds the last
+    /// valid configuration, so that the router starts when the file has an error. The default is the directory of the
+    /// systemd service, or one below $XDG_STATE_HOME/hearth-router that is named after the router's address. The option is
+    /// also called --spool and --async-dir.
     ///
     /// Example: --state /var/lib/hearth/router
     #[arg(long = "state", aliases = ["spool", "async-dir"], value_name = "DIR", help_heading = heading::FAILURES)]
     pub spool: Option<PathBuf>,
-    /// Ignore --state
+    /// Use no state directory, not even that of --state
+    ///
+    /// Unless a coordinator keeps the pending deletes, a write that misses a replica then fails.
     ///
     /// Example: --asynclog-disable
     #[arg(long, help_heading = heading::FAILURES, hide_short_help = true)]
     pub asynclog_disable: bool,
-    /// Has no effect, because pending deletes are always synced
-    #[arg(long, default_value = "each", value_name = "WHEN", hide = true)]
+    /// Has no effect: pending deletes are always synced
+    ///
+    /// Example: --spool-sync each
+    #[arg(long, default_value = "each", value_name = "WHEN", help_heading = heading::FAILURES, hide_short_help = true)]
     pub spool_sync: SyncPolicy,
     /// Timeout for server replies [default: 2s, or 1s with replicas or failover]
     ///
@@ -484,7 +488,7 @@ pub struct Options {
     pub get_errors: GetErrors,
     /// What a write returns if its server has failed
     ///
-    /// `not-stored` and `miss` need --state. The setting `set_errors` of a pool overrides this.
+    /// `not-stored` and `miss` need a state directory. The setting `set_errors` of a pool overrides this.
     ///
     /// Example: --set-errors not-stored
     #[arg(long, default_value = "error", value_name = "REPLY", help_heading = heading::FAILURES, hide_short_help = true)]
@@ -863,7 +867,7 @@ pub struct Options {
 const EXAMPLES: &str = "\
 Examples:
   hearth router --sharded 10.0.0.1:11211,10.0.0.2:11211  shard over two servers
-  hearth router -c router.json --state /var/lib/hearth   routes from a file
+  hearth router -c router.json                           routes from a file
   hearth router -c router.json --check-config            check the file
 The environment variable ROUTER_LOG sets the log level [default: info].";
 

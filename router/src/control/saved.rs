@@ -4,15 +4,17 @@
 //! Earlier releases read only the field `configurations`, and drop the field `record` when they write the
 //! file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use coordination::internal::Term;
-use coordination::records::{DesiredState, Shape};
+use coordination::records::{DesiredState, Shape, fingerprint};
 use host::disk::{Disk, Files, Survives};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use servers::server::Listed;
 use tracing::warn;
 
 use super::clean_ups::PendingCleanUps;
@@ -21,9 +23,9 @@ use super::layout::Records;
 use super::machines::Machines;
 use super::regained::Bypassed;
 use crate::route::config::definition::WrittenLists;
+use crate::route::tree::Config;
 use crate::server_lists::PublishedList;
 
-const FILE: &str = "configurations.json";
 /// The state file's format version. It covers only the fields that all releases read.
 const FORMAT: u32 = 1;
 
@@ -80,8 +82,45 @@ pub(super) struct SavedRecord {
 }
 
 impl Saved {
+    pub(crate) const FILE: &str = "configurations.json";
+
+    /// Whether `config` shares no server with the saved lists, neither as they were written nor as they are in force.
+    pub(crate) fn has_only_other_servers(&self, config: &Config) -> bool {
+        let mut saved = BTreeSet::new();
+        if let Some(last) = self.configurations.last() {
+            add_listed(last, &mut saved);
+        }
+        if let Some(record) = &self.record {
+            if record.source == fingerprint(config.definition.written()) {
+                return false;
+            }
+            add_listed(&record.own, &mut saved);
+            add_listed(&serde_json::json!(record.written_lists), &mut saved);
+            let in_force = record
+                .pools
+                .values()
+                .flat_map(|pool| pool.old.iter().chain(&pool.new));
+            saved.extend(in_force.map(|server| server.address.clone()));
+            // A server may have been listed by its host name, and now by its IP address.
+            for (address, ips) in &record.machines {
+                let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+                saved.extend(
+                    ips.iter()
+                        .filter_map(|ip| Some(SocketAddr::new(*ip, port?).to_string())),
+                );
+            }
+        }
+        let mut wanted = BTreeSet::new();
+        add_listed(config.definition.written(), &mut wanted);
+        for (_, server) in config.servers() {
+            wanted.insert(server.address.to_string());
+            wanted.extend(server.at.iter().map(SocketAddr::to_string));
+        }
+        !saved.is_empty() && !wanted.is_empty() && saved.is_disjoint(&wanted)
+    }
+
     /// The addresses of the servers by which the router has last placed the keys of `pool`.
-    pub(crate) fn servers_of(&self, pool: &str) -> Option<std::collections::BTreeSet<String>> {
+    pub(crate) fn servers_of(&self, pool: &str) -> Option<BTreeSet<String>> {
         Some(cluster::transition::addresses(
             &self.record.as_ref()?.pools.get(pool)?.new,
         ))
@@ -102,7 +141,7 @@ impl Saved {
 
     /// Reads the file in `directory`. The result is empty if there is none, or if it cannot be read.
     pub(crate) fn load(files: &dyn Files, directory: Option<&Path>) -> Self {
-        let Some(path) = directory.map(|directory| directory.join(FILE)) else {
+        let Some(path) = directory.map(|directory| directory.join(Self::FILE)) else {
             return Self::default();
         };
         let read = || -> io::Result<Self> {
@@ -121,9 +160,23 @@ impl Saved {
     }
 
     pub(super) async fn write(&self, disk: &Disk, directory: &Path) -> io::Result<()> {
-        let path = directory.join(FILE);
+        let path = directory.join(Self::FILE);
         let bytes = serde_json::to_vec(self)?;
         disk.run(move |files| files.replace(&path, &bytes, Survives::PowerFailure))
             .await
+    }
+}
+
+/// Adds the address or the source of discovery of each entry in the server lists of a configuration.
+fn add_listed(value: &Value, found: &mut BTreeSet<String>) {
+    let entries = value["servers"].as_array().into_iter().flatten();
+    let entries = entries.filter_map(|entry| Listed::read(entry.as_str()?).ok());
+    found.extend(entries.map(|entry| match entry {
+        Listed::One(server) => server.address.to_string(),
+        Listed::Several { source, .. } => source.to_string(),
+    }));
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    for inner in fields.chain(value.as_array().into_iter().flatten()) {
+        add_listed(inner, found);
     }
 }

@@ -54,12 +54,13 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
             page.record(&labels, of(status));
         }
     }
-    let (disk_bytes, error) = shared.invalidations.disk();
+    let (disk_bytes, _) = shared.invalidations.disk();
     metrics! { page;
         gauge "router_spool_bytes" = disk_bytes, "Size of the files with pending deletes";
         gauge "router_spool_limit_bytes" = shared.invalidations.limits.limit_bytes,
             "Size limit for the pending deletes of all servers (--spool-limit)";
-        gauge "router_spool_failed" = u8::from(error.is_some()), "1 if the last write to the --state directory failed";
+        gauge "router_spool_failed" = u8::from(shared.state_error().is_some()),
+            "1 if the last write to the state directory failed, or the default one cannot be used";
         gauge "router_spool_writes_queued" = shared.invalidations.waiting(),
             "Requests that wait until their pending deletes are written";
         counter "router_invalidations_overdue_total" = shared.invalidations.overdue(),

@@ -15,12 +15,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use servers::clock;
 use servers::tls::Tls;
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::route::engine::task::join_all;
 use crate::route::tree::Config;
 use other_routers::{Differences, Line, fingerprint};
-use strangers::Strangers;
+pub(crate) use strangers::{COMPARISON_TICK, Company};
+use strangers::{EXCHANGE_TIMEOUT, Strangers};
 pub(crate) use version::VersionBy;
 
 /// A server list as the router returns it for `config get cluster`.
@@ -129,12 +131,16 @@ impl ServerLists {
         let process = cluster.map_or(0, |(id, _)| fingerprint(id));
         let own = Line::of(config, (&self.router, process), version, clock::unix().as_secs());
         let places = other_routers::places(config);
-        let asked = places
-            .iter()
-            .map(|server| Box::pin(other_routers::exchange(server, &own, tls)));
+        let asked = places.iter().map(|server| {
+            Box::pin(timeout(
+                EXCHANGE_TIMEOUT,
+                other_routers::exchange(server, &own, tls),
+            ))
+        });
         let others: Vec<Line> = join_all(asked.collect())
             .await
             .into_iter()
+            .flatten()
             .flatten()
             .flatten()
             .collect();
@@ -169,6 +175,17 @@ impl ServerLists {
     /// Why Fresh does not hold and what to do, if routers without a common coordinator use these servers.
     pub(crate) fn strangers(&self) -> Option<(String, &'static str)> {
         self.strangers.lock().reason(clock::now())
+    }
+
+    /// Remembers the processes that share this router's coordinator.
+    pub(crate) fn note_members(&self, view: &View) {
+        let processes = view.routers.keys().map(|id| fingerprint(id));
+        self.strangers.lock().note_members(processes);
+    }
+
+    /// Whether a router uses these servers that would not follow this one's resize, as of the last comparison.
+    pub(crate) fn company(&self) -> Company {
+        self.strangers.lock().company(clock::now())
     }
 
     /// A router that uses these servers under another coordinator.

@@ -46,6 +46,9 @@ const SERVERS_MAX: usize = 32;
 /// stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
+/// How often a router writes the item in one round, if other routers write it at the same time.
+const TRIES_MAX: usize = 5;
+
 /// The entries of a line that are no pools.
 const PROCESS: u64 = 0;
 const FORWARDED: u64 = 1;
@@ -171,30 +174,57 @@ pub(crate) async fn exchange(server: &Server, own: &Line, tls: &Tls) -> io::Resu
 
 /// Returns `None` if the server is a router that hides the item.
 async fn exchange_over(connection: &mut Connection, own: &Line) -> io::Result<Option<Vec<Line>>> {
-    connection
-        .ask_for_lines(format!("get {KEY}\r\n").as_bytes())
-        .await?;
     let mut found = Vec::new();
-    loop {
-        let line = connection.line().await?;
-        if line.starts_with(b"VALUE ") {
-            continue;
+    for tries_left in (0..TRIES_MAX).rev() {
+        let cas;
+        (found, cas) = read_item(connection).await?;
+        let text: Vec<String> = merged(&found, own).iter().map(Line::written).collect();
+        let text = text.join("\n");
+        let item = format!("{KEY} 0 {TTL_SECONDS} {}", text.len());
+        // Routers that start together must not overwrite each other's first line.
+        let command = match cas {
+            _ if tries_left == 0 => format!("set {item}"),
+            None => format!("add {item}"),
+            // The server keeps no cas uniques.
+            Some(0) => format!("set {item}"),
+            Some(cas) => format!("cas {item} {cas}"),
+        };
+        let request = format!("{command}\r\n{text}\r\n");
+        connection.ask_for_lines(request.as_bytes()).await?;
+        let reply = connection.line().await?;
+        if reply == RESERVED.trim_end() {
+            return Ok(None);
         }
-        let text = String::from_utf8_lossy(&line);
-        let Some(line) = Line::read(&text) else { break };
-        found.push(line);
-    }
-    let lines = merged(&found, own);
-    let text: Vec<String> = lines.iter().map(Line::written).collect();
-    let text = text.join("\n");
-    let set = format!("set {KEY} 0 {TTL_SECONDS} {}\r\n{text}\r\n", text.len());
-    connection.ask_for_lines(set.as_bytes()).await?;
-    // If the store fails otherwise, for example on a full server, the next round retries.
-    if connection.line().await? == RESERVED.trim_end() {
-        return Ok(None);
+        // If the store fails otherwise, for example on a full server, the next round retries.
+        if !matches!(&reply[..], b"NOT_STORED" | b"EXISTS" | b"NOT_FOUND") {
+            break;
+        }
     }
     found.retain(|line| line.router != own.router && line.unix.abs_diff(own.unix) <= LINE_SECONDS_MAX);
     Ok(Some(found))
+}
+
+/// Returns the lines of the item, and its cas unique if it exists.
+async fn read_item(connection: &mut Connection) -> io::Result<(Vec<Line>, Option<u64>)> {
+    connection
+        .ask_for_lines(format!("gets {KEY}\r\n").as_bytes())
+        .await?;
+    let header = connection.line().await?;
+    let header = String::from_utf8_lossy(&header);
+    if !header.starts_with("VALUE ") {
+        return Ok((Vec::new(), None));
+    }
+    let cas = header.split(' ').nth(4).and_then(|cas| cas.parse().ok());
+    let mut found = Vec::new();
+    // An item that no router has written may have any length.
+    for _ in 0..=LINES_MAX {
+        let line = connection.line().await?;
+        if line == "END" {
+            return Ok((found, Some(cas.unwrap_or(0))));
+        }
+        found.extend(Line::read(&String::from_utf8_lossy(&line)));
+    }
+    Err(io::Error::other("the item has too many lines"))
 }
 
 /// Whether a server has the item `hearth.routers`, in which routers record their server lists.

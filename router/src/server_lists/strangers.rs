@@ -1,13 +1,31 @@
 //! Finds the routers that use the same servers, and share no coordinator with this one. Neither then knows which writes
 //! of the other a server has missed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::other_routers::Line;
 
-/// A router that has not renewed its line for this long has ended. It does so about every 15 s.
-const ENDED_AFTER: Duration = Duration::from_secs(45);
+/// The pause after which a router renews its line, give or take 30 %.
+pub(crate) const COMPARISON_TICK: Duration = Duration::from_secs(15);
+/// How long a comparison waits for a server. An operator who removes a silent one waits that long too.
+pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A router that runs undisturbed renews its line within this time.
+const RENEWED_WITHIN: Duration =
+    (COMPARISON_TICK.saturating_add(EXCHANGE_TIMEOUT)).saturating_add(Duration::from_secs(8));
+/// A router that has not renewed its line for this long has ended.
+const ENDED_AFTER: Duration = COMPARISON_TICK.saturating_mul(3);
+/// How many processes of its own cluster a router remembers.
+const MEMBERS_MAX: usize = 4096;
+
+/// The routers on the same servers that would not follow a resize.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Company {
+    None,
+    Stranger(String),
+    /// This router has left a line, and may have ended since.
+    Unknown(String),
+}
 
 #[derive(Debug)]
 struct Sighting {
@@ -18,18 +36,38 @@ struct Sighting {
     may_be_member: bool,
     /// Whether both routers have a coordinator.
     is_rival: bool,
+    process: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct Strangers {
     started_unix: u64,
     seen: BTreeMap<String, Sighting>,
+    /// The processes that this router's coordinator has ever listed, and their order.
+    members: BTreeSet<u64>,
+    oldest_members: VecDeque<u64>,
 }
 
 impl Strangers {
     pub(super) const fn new(started_unix: u64) -> Self {
-        let seen = BTreeMap::new();
-        Self { started_unix, seen }
+        Self {
+            started_unix,
+            seen: BTreeMap::new(),
+            members: BTreeSet::new(),
+            oldest_members: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn note_members(&mut self, processes: impl Iterator<Item = u64>) {
+        for process in processes {
+            if self.members.insert(process) {
+                self.oldest_members.push_back(process);
+            }
+        }
+        let surplus = self.oldest_members.len().saturating_sub(MEMBERS_MAX);
+        for process in self.oldest_members.drain(..surplus) {
+            self.members.remove(&process);
+        }
     }
 
     /// Takes the lines on the servers. `members` has the processes of this router's cluster, if it has a coordinator.
@@ -41,6 +79,7 @@ impl Strangers {
         }
         let mut before = std::mem::take(&mut self.seen);
         for (router, line) in newest {
+            let known = before.remove(router);
             let is_certain = match (members, line.process) {
                 (Some(members), Some(process)) if members.contains(&process) => continue,
                 // It may have left the cluster just now. Only a stranger renews its line.
@@ -49,17 +88,40 @@ impl Strangers {
             };
             let unix = line.unix;
             let renewed = now;
-            let sighting = match before.remove(router) {
-                Some(known) if known.unix == unix => known,
+            let sighting = match known.filter(|known| known.process == line.process) {
+                // The server with the newest line may not have answered this time.
+                Some(known) if known.unix >= unix => known,
                 known => Sighting {
                     unix,
                     renewed,
                     is_certain: is_certain || known.is_some(),
                     may_be_member: members.is_some() && line.process.is_none(),
                     is_rival: members.is_some() && line.process > Some(0),
+                    process: line.process,
                 },
             };
             self.seen.insert(router.clone(), sighting);
+        }
+        // A flush or an eviction removes the lines of routers that still run.
+        before.retain(|_, known| now < known.renewed + ENDED_AFTER);
+        self.seen.append(&mut before);
+    }
+
+    /// A router that has left the cluster, or has lost its session, still follows the coordinator when it can.
+    pub(super) fn company(&self, now: Instant) -> Company {
+        let is_outside = |(_, seen): &(&String, &Sighting)| {
+            !seen.may_be_member
+                && !seen
+                    .process
+                    .is_some_and(|process| self.members.contains(&process))
+        };
+        if let Some((router, _)) = self.running(now).find(is_outside) {
+            return Company::Stranger(router.clone());
+        }
+        let mut outside = self.seen.iter().filter(is_outside);
+        match outside.find(|(_, seen)| now < seen.renewed + RENEWED_WITHIN) {
+            Some((router, _)) => Company::Unknown(router.clone()),
+            None => Company::None,
         }
     }
 
@@ -93,7 +155,39 @@ impl Strangers {
 mod tests {
     use servers::clock;
 
-    use super::{ENDED_AFTER, Line, Strangers};
+    use super::{Company, ENDED_AFTER, Line, RENEWED_WITHIN, Strangers};
+
+    fn line(unix: u64, process: u64) -> [Line; 1] {
+        [Line::read(&format!("other {unix} 1 ab 0={process:x}")).unwrap()]
+    }
+
+    #[test]
+    fn a_line_from_before_the_start_holds_a_resize_back_until_it_is_renewed_or_overdue() {
+        let now = clock::now();
+        let mut strangers = Strangers::new(100);
+        strangers.record(&line(100, 0), None, now);
+        assert_eq!(strangers.company(now), Company::Unknown("other".into()));
+        assert_eq!(strangers.company(now + RENEWED_WITHIN), Company::None);
+        strangers.record(&line(115, 0), None, now);
+        strangers.record(&[], None, now);
+        assert_eq!(strangers.company(now), Company::Stranger("other".into()));
+        assert_eq!(strangers.company(now + ENDED_AFTER), Company::None);
+    }
+
+    #[test]
+    fn a_router_that_has_left_or_joined_the_cluster_holds_no_resize_back() {
+        let now = clock::now();
+        let mut strangers = Strangers::new(100);
+        strangers.note_members([7, 8].into_iter());
+        for unix in [110, 125] {
+            strangers.record(&line(unix, 8), Some(&[7]), now);
+            assert_eq!(strangers.company(now), Company::None);
+        }
+        strangers.record(&line(130, 0), Some(&[7]), now);
+        assert_eq!(strangers.company(now), Company::Stranger("other".into()));
+        strangers.record(&line(130, 9), Some(&[7, 9]), now);
+        assert_eq!(strangers.company(now), Company::None);
+    }
 
     #[test]
     fn only_a_running_router_without_the_same_coordinator_is_a_stranger() {

@@ -217,7 +217,7 @@ impl RouterProcess {
         let disk = Disk::start().map_err(StartError::Thread)?;
         let checked = Checked::new(&line, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
-        let ledger = ledger::open(&options, &checked.settings.tls, &disk, &home)?;
+        let ledger = ledger::open(&options, &checked.settings, &disk, &home)?;
         let addresses = Addresses {
             admin: start
                 .keeper

@@ -73,7 +73,7 @@ impl Checked {
         let users = users(options)?;
         let etcd = cluster::etcd(options, &settings.tls)?;
         let names = cluster::resolver(options, &live, etcd.clone())?;
-        let (origin, config, status) = configuration::find(options, &settings, &live, &names, nodes, disk)?;
+        let (origin, config, status) = configuration::find(line, &settings, &live, &names, nodes, disk)?;
         Ok(Self {
             file: origin.file.map(|file| ConfigFile::new(file, origin.files)),
             settings,

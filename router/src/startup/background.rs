@@ -18,6 +18,7 @@ use crate::admin::{self, Admin, journal};
 use crate::control::{ConfigFile, Control, Driver, ListsInForce};
 use crate::counters::recent::SAMPLE_EVERY;
 use crate::member::{Identity, Membership};
+use crate::server_lists::COMPARISON_TICK;
 use crate::shared::Shared;
 use crate::stats::results::Figures;
 use crate::worker::common::Common;
@@ -167,28 +168,18 @@ async fn send_to_regions(shared: Arc<Shared>, stop: Stop) {
 /// Minimum poll interval for the configuration file.
 const POLL_MIN: Duration = Duration::from_millis(10);
 
-/// Delay until this router first compares its server list with other routers, and the interval afterwards.
+/// Delay until a member or a router on port 0 first compares its server list with other routers.
 const FIRST_COMPARISON: Duration = Duration::from_secs(30);
-const COMPARISON_TICK: Duration = Duration::from_secs(15);
 
 async fn compare_lists(shared: Arc<Shared>) {
     // Tests may set a short `--rollout-time`, so no pause is longer than a quarter of it.
     let pause = |usual: Duration| usual.min(shared.server_lists.rollout / 4);
-    tokio::time::sleep(pause(FIRST_COMPARISON)).await;
+    // Any other router announces itself at once, so that no router beside it accepts a resize unaware of it.
+    if !shared.settings.announces_at_once {
+        tokio::time::sleep(pause(FIRST_COMPARISON)).await;
+    }
     loop {
-        let config = shared.config.load_full();
-        // An outdated view lacks the routers that have restarted since.
-        let view = (shared.cluster.as_ref()).map(|cluster| match shared.lacks_coordinator() {
-            true => Arc::default(),
-            false => Arc::clone(&cluster.view.lock()),
-        });
-        let cluster = view
-            .as_deref()
-            .map(|view| (shared.control_settings.id.as_str(), view));
-        (shared
-            .server_lists
-            .compare(&config, &shared.settings.tls, cluster))
-        .await;
+        shared.compare_lists().await;
         // Jitter, so that routers do not always compare in the same order.
         let share = rand::random_range(0.7..1.3);
         tokio::time::sleep(pause(COMPARISON_TICK).mul_f64(share)).await;

@@ -10,7 +10,7 @@ use servers::clock;
 use tracing::error;
 
 use super::error::StartError;
-use crate::args::Options;
+use crate::args::{CommandLine, Options};
 use crate::control::Saved;
 use crate::route::config::check::ConfigError;
 use crate::route::config::live_state::LiveState;
@@ -27,7 +27,7 @@ pub(super) struct ConfigOrigin {
 }
 
 /// Returns the path that `--config` names, or `None` if the option holds the JSON text itself.
-fn config_path(options: &Options) -> Option<PathBuf> {
+pub(super) fn config_path(options: &Options) -> Option<PathBuf> {
     let said = options.config.as_ref()?.to_string_lossy();
     let path = said.strip_prefix("file:").unwrap_or(&said);
     (!said.trim_start().starts_with('{')).then(|| path.into())
@@ -71,11 +71,12 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
 
 /// The last valid configuration from the state directory, for a start with an invalid file.
 fn last_good(
-    options: &Options,
+    line: &CommandLine,
     disk: &Disk,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
 ) -> Option<(ConfigOrigin, Config)> {
-    let file = config_path(options)?;
+    let options = &line.options;
+    let file = config_path(options).filter(|_| line.has_saved_config)?;
     let source = Saved::load(disk.files(), options.spool.as_deref())
         .configurations
         .pop()?;
@@ -110,7 +111,7 @@ fn place(error: ConfigError, file: Option<&PathBuf>) -> ConfigError {
 
 /// Checks the configuration `named`. If it is invalid, returns the last valid one together with the error.
 fn usable(
-    options: &Options,
+    line: &CommandLine,
     disk: &Disk,
     named: Result<ConfigOrigin, StartError>,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
@@ -122,7 +123,7 @@ fn usable(
     match checked {
         Ok((origin, config)) => Ok((origin, config, None)),
         Err(why) => {
-            let Some((origin, config)) = last_good(options, disk, check) else {
+            let Some((origin, config)) = last_good(line, disk, check) else {
                 return Err(why);
             };
             error!(%why, "the configuration has an error: using the last valid one. Correct the file and send SIGHUP");
@@ -134,7 +135,7 @@ fn usable(
 /// The configuration to start with, its origin and its status. It uses the embedded `nodes` if no other
 /// servers are given.
 pub(super) fn find(
-    options: &Options,
+    line: &CommandLine,
     settings: &Settings,
     live: &LiveState,
     names: &Resolver,
@@ -145,8 +146,8 @@ pub(super) fn find(
     let embedded: Vec<String> = nodes
         .map(|(index, node)| format!("node{}={}", index + 1, node.addr()))
         .collect();
-    let named = origin(options, settings, &embedded);
-    let (origin, config, refused) = usable(options, disk, named, |source| {
+    let named = origin(&line.options, settings, &embedded);
+    let (origin, config, refused) = usable(line, disk, named, |source| {
         Config::check_with_names(&source.clone().into(), &settings.defaults, live, names, 1)
     })?;
     // The configuration of a member lists only its own server, which is too few for its replicas.

@@ -3,20 +3,25 @@
 use std::sync::{Arc, mpsc};
 
 use host::disk::Disk;
-use invalidation::internal::open_at;
+use invalidation::internal::{Lifetime, open_at};
 use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
-use servers::tls::Tls;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
 use super::error::StartError;
 use super::running::{LedgerThread, Vital};
-use crate::args::{Coordinator, Options};
+use crate::args::{Coordinator, Options, StateSource};
 use crate::role::Role;
+use crate::settings::Settings;
 
 /// Opens the ledger of pending deletes. With a state directory, it locks the directory and loads the saved entries.
 /// In a cluster, a directory that comes from another `home` gets a new router id.
-pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Result<Arc<Ledger>, StartError> {
+pub(crate) fn open(
+    options: &Options,
+    settings: &Settings,
+    disk: &Disk,
+    home: &str,
+) -> Result<Arc<Ledger>, StartError> {
     let limits = BacklogConfig {
         limit_bytes: options.spool_limit as u64,
         replay_rate: options.replay_rate,
@@ -30,13 +35,17 @@ pub(crate) fn open(options: &Options, tls: &Tls, disk: &Disk, home: &str) -> Res
     let config = LedgerConfig {
         limits,
         own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
-        tls: tls.clone(),
+        tls: settings.tls.clone(),
         sync: options.spool_sync,
         folder: options.spool.clone(),
         disk: disk.clone(),
     };
     let is_in_cluster = options.coordinator.is_some();
-    Ok(open_at(config, is_in_cluster.then_some(home))?)
+    let lifetime = match settings.state {
+        StateSource::Throwaway => Lifetime::Throwaway,
+        _ => Lifetime::Lasting,
+    };
+    Ok(open_at(config, is_in_cluster.then_some(home), lifetime)?)
 }
 
 /// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes

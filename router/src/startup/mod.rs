@@ -6,12 +6,14 @@ pub(crate) mod background;
 pub(crate) mod cluster;
 mod configuration;
 mod container;
+mod default_state;
 mod error;
 pub(crate) mod ledger;
 pub(crate) mod member_sockets;
 mod own_address;
 pub(crate) mod running;
 pub(crate) mod sockets;
+pub(crate) mod state;
 pub(crate) mod takeover;
 pub(crate) mod workers;
 
@@ -29,6 +31,7 @@ use tracing::{info, warn};
 
 use crate::args::{CommandLine, Options, warnings};
 use crate::member::Identity;
+use crate::net::inherited::Inherited;
 use crate::net::service_manager::{self, KeptSockets};
 use crate::route::tree::Config;
 pub(crate) use error::StartError;
@@ -53,6 +56,11 @@ pub(crate) fn start(
         _without_a_server => warn_of_memory_limit = Some(container::fit_memory(&mut line.options)),
     }
     line.options.notes.iter().for_each(|note| info!("{note}"));
+    let inherited = match line.host {
+        Some(_) => Inherited::default(),
+        None => sockets::inherit(&line.options)?,
+    };
+    let default_state = state::choose(&mut line, &inherited);
     let threads = workers::count(&line.options);
     let nodes = embedded_nodes(&line.options)?;
     let disk = Disk::start().map_err(StartError::Thread)?;
@@ -70,7 +78,7 @@ pub(crate) fn start(
     }
     let sockets = match &around {
         Some(around) => member_sockets::listen(&options, &around.clients, kept.unwrap_or_default(), threads)?,
-        None => sockets::listen(&options, threads)?,
+        None => sockets::listen(&options, inherited, threads)?,
     };
     // The listening sockets are open now. During a takeover, new clients wait in their accept queues while
     // the old router drains.
@@ -79,9 +87,12 @@ pub(crate) fn start(
         Some(around) => around.presence.borrow().member.name.clone(),
         None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
     };
+    if let Some(directory) = &default_state {
+        state::enter(directory, &options, &checked.config, &disk)?;
+    }
     let home = addresses::home(&options, &checked.config, &host);
     let ledger = takeover::patiently(timeout, || {
-        ledger::open(&options, &checked.settings.tls, &disk, &home)
+        ledger::open(&options, &checked.settings, &disk, &home)
     })?;
     let bind = |addr: &str| takeover::patiently(timeout, || sockets::bind_admin(addr));
     let admin = options.admin.as_deref().map(bind).transpose()?;
@@ -146,6 +157,7 @@ pub(crate) fn start(
     };
     let background = start_background(background, &vital)?;
     service_manager::store(&sockets.to_store);
+    state::log(&line.state, default_state.as_ref());
     warn_of_file_limit();
     warnings::of(&options)
         .iter()
@@ -169,6 +181,7 @@ pub(crate) fn start(
         background: Some(background),
         ledger: Some(ledger),
         nodes,
+        default_state,
     })
 }
 

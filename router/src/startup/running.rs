@@ -99,6 +99,8 @@ pub(crate) struct Running {
     pub ledger: Option<LedgerThread>,
     /// Embedded nodes outlive the workers that send them requests.
     pub nodes: Vec<cache_node::embedded::Handle>,
+    #[expect(dead_code, reason = "it keeps other routers out of the directory")]
+    pub default_state: Option<super::default_state::DefaultState>,
 }
 
 /// Stops a running router. It is used by the embedding program's handle and by the signal handler.

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use super::error::StartError;
 use crate::args::{CLIENTS_BY_DEFAULT, Options};
-use crate::net::inherited;
+use crate::net::inherited::{self, Inherited};
 use crate::worker::listener::{self, Listeners, Place};
 
 /// File descriptors reserved for logs, listeners, the state directory and the admin server.
@@ -67,16 +67,22 @@ pub(super) struct Sockets {
     pub to_store: Vec<Socket>,
 }
 
+/// Takes the sockets that were open before the router began.
+pub(super) fn inherit(options: &Options) -> Result<Inherited, StartError> {
+    inherited::take(&options.inherited_sockets()).map_err(|source| StartError::Listen {
+        addr: "an inherited socket".to_owned(),
+        source,
+    })
+}
+
 /// Opens the sockets on which the router accepts clients.
-pub(super) fn listen(options: &Options, threads: usize) -> Result<Sockets, StartError> {
+pub(super) fn listen(options: &Options, inherited: Inherited, threads: usize) -> Result<Sockets, StartError> {
     let place = match options.take_over {
         Some(_) => Place::Predecessors,
         None => Place::Free,
     };
     let wanted = SocketAddr::new(options.listen, options.port);
     let at = |addr: String| move |source| StartError::Listen { addr, source };
-    let inherited =
-        inherited::take(&options.inherited_sockets()).map_err(at("an inherited socket".to_owned()))?;
     let open = |addr| or_ipv4(addr, |addr| listener::listeners(addr, threads, place));
     let tcp = match inherited.tcp {
         _ if !options.has_plain_port() => Ok(Vec::new()),

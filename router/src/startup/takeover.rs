@@ -5,6 +5,7 @@
 //! state directory and the admin port, which only one router can hold. New clients wait in its accept queue
 //! meanwhile. The old router answers its open requests and exits.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use servers::clock;
@@ -27,6 +28,17 @@ const LEAVE_PATHS: [&str; 2] = ["/drain", "/leave"];
 pub(crate) fn prepare(predecessor: &str, token: Option<&Token>) {
     let timeout = STALLED_LOCK_HOLD_MAX + Duration::from_secs(1);
     let _ = request_within(timeout, "POST", predecessor, "/drain/prepare", "", token);
+}
+
+/// The state directory and the id of the router with the admin address `predecessor`. Releases up to 0.6.0 name no
+/// directory.
+pub(super) fn state_of(predecessor: &str, token: Option<&Token>) -> Option<(PathBuf, String)> {
+    let answer = request("GET", predecessor, "/invalidations", "", token).ok()?;
+    let answer: serde_json::Value = serde_json::from_str(&answer).ok()?;
+    Some((
+        answer["directory"].as_str()?.into(),
+        answer["router"].as_str()?.to_owned(),
+    ))
 }
 
 /// Asks the router with the admin address `predecessor` to drain and exit.

@@ -23,7 +23,11 @@ pub(crate) struct Checked {
 /// Prints the promises to standard error.
 pub(crate) fn check(options: &Options) -> Result<Checked, String> {
     check_places(options)?;
-    let config = startup::configuration(options).map_err(|error| error.to_string())?;
+    let options = Options {
+        spool: startup::state::planned(options),
+        ..options.clone()
+    };
+    let config = startup::configuration(&options).map_err(|error| error.to_string())?;
     let promises = config.promises();
     eprint!("{promises}");
     for region in &config.regions {

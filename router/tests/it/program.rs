@@ -9,8 +9,13 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{Client, TIMEOUT, eventually};
 
+/// The router finds no place for a default state directory.
 fn program() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_router"))
+    let mut command = Command::new(env!("CARGO_BIN_EXE_router"));
+    for variable in ["STATE_DIRECTORY", "XDG_STATE_HOME", "HOME"] {
+        command.env_remove(variable);
+    }
+    command
 }
 
 /// Runs the router program. Returns its exit code, stdout and stderr.

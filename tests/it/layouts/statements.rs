@@ -60,7 +60,7 @@ fn check_config_names_each_promise_with_the_place_and_the_remedy() {
         (&regions(gutter, gutter), state, ["yes", "yes"]),
         (&regions(plain, r#""PoolRoute|B""#), state, ["yes", "yes"]),
         (plain, state, ["yes", "yes"]),
-        (plain, "", ["no --state", "yes"]),
+        (plain, "--asynclog-disable", ["no state directory", "yes"]),
         (
             plain,
             &format!("{state} --migration-timeout 0s"),

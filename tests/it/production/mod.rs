@@ -41,7 +41,8 @@ fn a_strict_check_fails_for_each_promise_that_is_not_kept() {
     for (route, more, unkept) in [
         ("PoolRoute|A", &["--state", &state][..], None),
         ("RandomRoute|Pool|A", &["--state", &state], Some("not fresh")),
-        ("PoolRoute|A", &[], Some("not fresh")),
+        ("PoolRoute|A", &[], None),
+        ("PoolRoute|A", &["--asynclog-disable"], Some("not fresh")),
         (
             "PoolRoute|A",
             &["--state", &state, "--migration-timeout", "0s"],

@@ -33,7 +33,8 @@ fn requests_cross_once_between_routers_that_list_each_other() {
     until("both reach the other", || {
         clients[0].set("a", "1");
         clients[1].set("b", "1");
-        clients.iter_mut().all(|client| client.stat("curr_items") == 2)
+        // Each of the two servers also has the item in which routers announce themselves.
+        clients.iter_mut().all(|client| client.stat("curr_items") == 4)
     });
     let [near, _] = &mut clients;
     let mut listed = vec![near.ask("lru_crawler metadump all")];
@@ -82,7 +83,9 @@ fn a_flush_and_statistics_pass_through_tiers_of_routers() {
     }
     let mut client = Client::connect(tiers[2].addr());
     client.set("a", "1");
-    assert_eq!(client.stat("curr_items"), 1);
+    until("the item counts once, beside the routers' announcement", || {
+        client.stat("curr_items") == 2
+    });
     assert_eq!(client.ask("flush_all").trim_end(), "OK");
     assert_eq!(held(&server, &["a".to_owned()]), 0);
 }

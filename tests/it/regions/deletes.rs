@@ -225,7 +225,7 @@ fn a_delete_that_the_other_region_refuses_is_sent_again() {
     until("the refusal is logged", || {
         router.stderr().contains("SERVER_ERROR")
     });
-    // That router has no state directory, so its own pending deletes end with it.
+    // That router's state directory ends with it, and so do its own pending deletes.
     far_router.kill();
     link.set(Fault::None);
     let _far_router = router_at(far_router.addr(), &far_file, &[]);

@@ -71,6 +71,8 @@ fn after_a_long_wait_a_closed_connection_only_reads_and_deletes_and_an_open_one_
     let router = Command::new(Program::Router.locate().expect("built"))
         .args("-t 1 -p off --listen-sock-fd 0 --flush-all-policy broadcast --server-timeout 30s".split(' '))
         .args(["--sharded", &node.addr().to_string()])
+        .env("XDG_STATE_HOME", directory.path())
+        .env_remove("STATE_DIRECTORY")
         .stdin(OwnedFd::from(listener))
         .stdout(Stdio::null())
         .stderr(Stdio::null())

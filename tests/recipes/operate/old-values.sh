@@ -7,5 +7,5 @@ says 'All is well' hello pending
 run --check-config
 run --strict
 says 'fresh: yes warm: yes'
-run --strict 's/ --state.*"/ || echo "exit code $?"/'
+run --strict 's/ --state.*"/ --asynclog-disable || echo "exit code $?"/'
 says 'fresh: no' 'exit code 1'

@@ -8,6 +8,8 @@ prints OK ask 11211 flush_all
 eventually has_said 'hits were lost when.* emptied.*report: '
 ls runs/*/report.html
 stop $router
+# The staging cluster has servers that no other router has used.
+for server in 10.0.0.{1,2}; do prints OK ask "$server:11211" flush_all; done
 
 addresses 10.0.0.9
 private /etc

@@ -291,8 +291,14 @@ fn late_writes_of_an_earlier_process_close_no_server() {
 fn a_directory_keeps_its_former_ids_until_they_are_forgotten() {
     use crate::internal::{disown, former_ids, open_at};
     let directory = TempDir::new().expect("a scratch folder");
-    let boot =
-        |home| open_at(config(directory.path(), Some(Marks::Durable)), Some(home)).expect("a usable folder");
+    let boot = |home| {
+        open_at(
+            config(directory.path(), Some(Marks::Durable)),
+            Some(home),
+            crate::ledger::Lifetime::Lasting,
+        )
+        .expect("a usable folder")
+    };
     let mut ids = Vec::new();
     for home in ["a", "b", "c"] {
         let ledger = boot(home);

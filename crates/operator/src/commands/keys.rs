@@ -127,7 +127,7 @@ fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result
         ),
         names => {
             return Err(Failure::Failed(format!(
-                "the delete is still pending at {names}. The router has no --state, so the keys return if it restarts now"
+                "the delete is still pending at {names}. The router has no state directory, so the keys return if it restarts now"
             )));
         }
     };

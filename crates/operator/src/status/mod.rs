@@ -206,8 +206,12 @@ fn list(problems: &[Problem]) -> String {
 /// The verdict, with what a reader of this line alone must not miss. It is never wrapped, so that `tail -n 1` has it all.
 fn last_line(cluster: &Overview, verdict: Verdict) -> String {
     let mut caveats = Vec::new();
+    let reports = cluster.reports().map(|(_, report)| report);
+    let mut unkept = reports.flat_map(|report| report.unkept_promises.iter().flatten());
+    let may_be_stale = unkept.any(|unkept| unkept.promise == "fresh");
     let verdict = match verdict {
         Verdict::Unwell => return String::new(),
+        Verdict::Well if may_be_stale => "No problem was found",
         Verdict::Well if cluster.unlisted_routers > 0 => "All is well with this router and its servers",
         Verdict::Well => "All is well",
         Verdict::Unknown => {
@@ -216,9 +220,7 @@ fn last_line(cluster: &Overview, verdict: Verdict) -> String {
             "No problem was found"
         }
     };
-    let reports = cluster.reports().map(|(_, report)| report);
-    let mut unkept = reports.flat_map(|report| report.unkept_promises.iter().flatten());
-    if unkept.any(|unkept| unkept.promise == "fresh") {
+    if may_be_stale {
         caveats.push("reads can be stale (fresh: no)".to_owned());
     }
     if !cluster.change().is_over() {
@@ -378,7 +380,7 @@ mod tests {
             cluster["routers"][router]["report"]["invalidations"] = json!({"servers": [backlog]});
         }
         let (problems, screen) = status(cluster);
-        let last = "All is well, but reads can be stale (fresh: no) and 684 deletes are pending.";
+        let last = "No problem was found, but reads can be stale (fresh: no) and 684 deletes are pending.";
         assert!(problems == 0 && screen.ends_with(last), "{screen}");
         assert!(
             screen.contains("684 pending for cache1, the oldest for 12 s"),

@@ -365,7 +365,7 @@ fn of_inputs(report: &Report) -> Vec<Problem> {
             "state_unwritable",
             report.invalidations.write_error.as_ref(),
             "the router cannot save pending deletes",
-            "Free some space in its --state directory, or repair the directory.",
+            "Free some space in its --state directory, or repair the directory. If it has none, restart it with --state DIR.",
         ),
         (
             "rules_refused",

@@ -517,7 +517,7 @@ tests:
           - exp_labels: { severity: warning, cluster: main, instance: "r:1" }
             exp_annotations:
               summary: "Router r:1 refused its new configuration and still uses the former one."
-              description: "The changes in the file have no effect. Without --state, the router does not start again until the file is correct."
+              description: "The changes in the file have no effect. Without a state directory, the router does not start again until the file is correct."
               runbook_url: "ops/runbook/RouterConfigRefused.md"
 
   # Certificates that were replaced by something that is none.

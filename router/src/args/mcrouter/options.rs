@@ -32,8 +32,7 @@ const RETRANSMITS: &str = "a server that does not answer is found by its timeout
 const STATS: &str = "metrics are at --admin, and in `stats`";
 const FACEBOOK: &str = "it is only useful inside Facebook";
 const PEER: &str = "the router always verifies TLS peers, unless you set --tls-insecure-skip-verify";
-const LAST_GOOD: &str =
-    "--state keeps the last valid configuration, and the router starts with it if the file has an error";
+const LAST_GOOD: &str = "the state directory keeps the last valid configuration, and the router starts with it if the file has an error";
 const LIMIT: &str = "--max-inflight limits the requests that wait for a server";
 
 /// Long options that the router does not have under the same name and meaning. All others are the router's
@@ -45,7 +44,7 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("additional-config-params", As("config-params")),
     ("additional-ssl-service-identities", No("give each pool its \"tls_server_name\"")),
     ("announce-version", Renamed("version-string")),
-    ("async", MootSwitch("with --state, the router keeps deletes for unreachable servers")),
+    ("async", MootSwitch("the router always keeps deletes for unreachable servers")),
     ("asynclog-port-override", Moot("nothing is spooled by port")),
     ("background", MootSwitch("the router runs in the foreground: use systemd, a container or `&`")),
     ("big-value-hide-reply-flag", MootSwitch("clients never see the flag")),

@@ -335,6 +335,7 @@ impl Driver {
         self.file.is_unsaved |= !self.deployment.has_coordinator && view.wants != self.view.wants;
         if let Some(cluster) = &self.shared.cluster {
             *cluster.view.lock() = Arc::clone(&view);
+            self.shared.server_lists.note_members(&view);
         }
         if let Some(role) = &self.shared.role {
             role.note_routers(&view, &self.predecessors);

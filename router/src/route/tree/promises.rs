@@ -93,10 +93,10 @@ impl Routes<'_> {
             }
         }
         if !self.setup.has_state {
-            let why = "the router has no --state, so a restart forgets its pending deletes and its membership changes";
+            let why = "the router has no state directory, so a restart forgets its pending deletes and its membership changes";
             promises
                 .fresh
-                .push(reason(why, "give each router its own --state DIR"));
+                .push(reason(why, "give it a writable one with --state DIR"));
         }
         if self.setup.is_cold {
             promises.warm.push(reason(

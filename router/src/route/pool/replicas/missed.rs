@@ -97,7 +97,7 @@ impl<'m> Missed<'m> {
 
     /// Whether other routers may still read a replica that was announced.
     pub(super) fn has_failed_to_announce(&self) -> bool {
-        self.withdrawal.is_some() || self.unrecorded.is_some() && self.owners.ledger().survive()
+        self.withdrawal.is_some() || self.unrecorded.is_some() && self.owners.ledger().must_survive()
     }
 
     /// Keeps the next write from choosing one of these servers as its leader, or for its line.
@@ -172,7 +172,7 @@ impl<'m> Missed<'m> {
     pub(super) fn answer(&self, reply: &mut Reply, ledger: &Ledger) {
         let is_wrong = is_done(reply) || self.withdrawal.is_some() && reply.failed();
         if let Some(error) = &self.unrecorded
-            && ledger.survive()
+            && ledger.must_survive()
             && is_wrong
         {
             reply.clone_from(error);
@@ -182,7 +182,7 @@ impl<'m> Missed<'m> {
     /// The same for a reply that says "not found", or that a client may get as that.
     pub(super) fn answer_missing(&self, reply: Reply, ledger: &Ledger) -> Reply {
         match &self.unrecorded {
-            Some(failure) if ledger.survive() => failure.clone(),
+            Some(failure) if ledger.must_survive() => failure.clone(),
             _ => reply,
         }
     }

@@ -452,7 +452,7 @@ impl<'m> Write<'m, '_> {
             self.missed.announce(self.request, self.cx).await;
         }
         let failure = self.missed.unrecorded.clone()?;
-        if self.owners.ledger().survive() {
+        if self.owners.ledger().must_survive() {
             Some(failure)
         } else {
             None

@@ -1,0 +1,106 @@
+//! Gives a router without `--state` its default directory, or says why it has none.
+
+use std::path::PathBuf;
+
+use host::disk::Disk;
+use service::admin::Token;
+use tracing::{error, info, warn};
+
+use super::default_state::{self, DefaultState, Places};
+use super::error::StartError;
+use super::{configuration, takeover};
+use crate::args::{CommandLine, Options, StateSource};
+use crate::control::Saved;
+use crate::net::inherited::Inherited;
+use crate::route::tree::Config;
+
+/// Puts the default directory into `line`, if that asks for one. Its previous router may still be running.
+pub(super) fn choose(line: &mut CommandLine, sockets: &Inherited) -> Option<DefaultState> {
+    let address = default_state::lasting_address(&line.options, sockets);
+    line.is_installed = address.is_some() && line.host.is_none() && line.state != StateSource::Throwaway;
+    if line.state != StateSource::Default || line.options.spool.is_some() {
+        return None;
+    }
+    let Some(address) = address else {
+        line.state = StateSource::Throwaway;
+        return None;
+    };
+    let inherited = (line.options.take_over.as_deref())
+        .and_then(|predecessor| {
+            let token = line
+                .options
+                .admin_token
+                .as_deref()
+                .and_then(|file| Token::new(file).ok());
+            takeover::state_of(predecessor, token.as_ref())
+        })
+        .and_then(|(path, id)| default_state::is_directory_of(&path, &id).then_some(path));
+    let chosen = match (Places::of_this_process(&address), inherited) {
+        (Ok(places), inherited) => places.choose(inherited),
+        (Err(_no_home), Some(inherited)) => {
+            line.options.spool = Some(inherited);
+            return None;
+        }
+        (Err(error), None) => Err(error),
+    };
+    match chosen {
+        Ok(state) => {
+            let config = configuration::config_path(&line.options);
+            line.has_saved_config = state.was_started_from(config.as_deref());
+            line.options.spool = Some(state.path.clone());
+            Some(state)
+        }
+        Err(error) => {
+            line.state = StateSource::Unusable(format!("it has no state directory ({error})"));
+            None
+        }
+    }
+}
+
+/// The directory that a start with these options would get. Creates nothing.
+pub(crate) fn planned(options: &Options) -> Option<PathBuf> {
+    if options.spool.is_some() || options.asynclog_disable {
+        return options.spool.clone();
+    }
+    let address = default_state::lasting_address(options, &Inherited::default())?;
+    Places::of_this_process(&address).ok()?.if_writable()
+}
+
+/// Takes the directory from its previous router. Its state is dropped if it is about other servers, because nobody has
+/// asked for a migration from them, and they may belong to another application by now.
+pub(super) fn enter(
+    state: &DefaultState,
+    options: &Options,
+    config: &Config,
+    disk: &Disk,
+) -> Result<(), StartError> {
+    takeover::patiently(options.drain_timeout + takeover::GRACE, || {
+        Ok(state.expect_free()?)
+    })?;
+    let directory = state.path.display();
+    if Saved::load(disk.files(), Some(&state.path)).has_only_other_servers(config) {
+        info!(%directory, "the default state directory has none of these servers: the router starts afresh");
+        state.clear().map_err(|source| invalidation::SpoolError::Io {
+            path: state.path.clone(),
+            source,
+        })?;
+    }
+    if let Err(error) = state.note_start(configuration::config_path(options).as_deref()) {
+        warn!(%directory, %error, "the next start may not find this state directory: name it with --state");
+    }
+    Ok(())
+}
+
+/// Logs where the state is, unless the command line says so.
+pub(super) fn log(source: &StateSource, default: Option<&DefaultState>) {
+    if let Some(state) = default {
+        info!(directory = %state.path.display(), "the router keeps its state in its default directory");
+    }
+    if let StateSource::Unusable(why) = source {
+        error!(
+            why,
+            "the router cannot save pending deletes. Unless a coordinator keeps them, writes that miss a replica fail, \
+             and resizes by command are refused. Name a writable directory with --state"
+        );
+    }
+}
