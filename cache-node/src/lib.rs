@@ -13,6 +13,7 @@ mod discovery;
 mod drives;
 mod fencing;
 mod prefixes;
+mod router_counters;
 mod staged_command;
 mod sync;
 pub mod ttl;

@@ -30,6 +30,7 @@ use crate::miss_reasons::MissReasons;
 use crate::persist::{PersistDir, PersistError};
 use crate::prefixes::Prefixes;
 use crate::reuse::{Forecast, Misses, Period, Reuse};
+use crate::router_counters::RouterCounters;
 use crate::selections::Selections;
 use crate::store::{EvictionListener, Store, StoreConfig};
 use crate::tls::{Tls, TlsError};
@@ -66,6 +67,7 @@ pub(crate) struct Node {
     pub(crate) discovery: Discovery,
     /// The registry of router connections, which `hearth fence` and `hearth epoch` use to close outdated ones.
     pub(crate) routers: Registry,
+    pub(crate) router_counters: RouterCounters,
     pub(crate) forgetting: Forgetting,
     pub(crate) selections: Arc<Selections>,
     /// Each streaming reply that walks over all items holds a clone, so that their number has a limit.
@@ -255,6 +257,7 @@ impl Node {
             membership: OnceLock::new(),
             discovery: Discovery::default(),
             routers: Registry::default(),
+            router_counters: RouterCounters::default(),
             forgetting: Forgetting::default(),
             selections: Selections::new(&connection_memory.budget),
             scans: Arc::default(),

@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::directories::Identity;
 use crate::execute::Context;
 use crate::node::{Node, Secrets};
+use crate::router_counters::RouterCounters;
 use crate::session::stream::StreamProgress;
 use crate::session::{Next, Session};
 use crate::store::{ScanCursor, Store, StoreConfig};
@@ -37,6 +38,17 @@ pub struct Saved {
     identity: Identity,
     /// The saved items, encoded as storage commands that are replayed at the next start.
     items: Vec<u8>,
+}
+
+/// A running node as a snapshot of its virtual machine has it.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    saved: Saved,
+    identity: Identity,
+    started: UnixSeconds,
+    run: u64,
+    counters: RouterCounters,
 }
 
 /// The protocol state of one connection.
@@ -85,6 +97,29 @@ impl Process {
                 ..saved.identity
             };
         }
+        process
+    }
+
+    /// Takes a snapshot, and keeps running.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            saved: self.save(),
+            identity: self.node.identity,
+            started: self.node.started,
+            run: self.node.routers.own_run(|| 0),
+            counters: self.node.router_counters.clone(),
+        }
+    }
+
+    /// Returns the process of a snapshot, without its connections. Nothing in its `stats` shows a restart.
+    #[doc(hidden)]
+    pub fn revert(seed: u64, now: UnixSeconds, snapshot: Snapshot) -> Self {
+        let mut process = Self::start(seed, now, Some(&snapshot.saved));
+        process.node.identity = snapshot.identity;
+        process.node.started = snapshot.started;
+        process.node.routers.own_run(|| snapshot.run);
+        process.node.router_counters = snapshot.counters;
         process
     }
 

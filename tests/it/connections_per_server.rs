@@ -36,13 +36,17 @@ fn start(args: &[&str]) -> (Process, Process) {
 fn requests_for_a_key_stay_in_order_across_connections() {
     let (node, router) = start(&[]);
     let mut direct = Client::connect(node.addr());
-    // At its start, the router also reads the node's statistics, over a connection of its own.
-    eventually(TIMEOUT, "only the lanes and this test are connected", || {
-        let open = direct.stat("curr_connections");
-        (open == LANES + 1)
-            .then_some(())
-            .ok_or(format!("{open} are open"))
-    });
+    // One more connection raises the counter. At its start, the router also reads statistics over one of its own.
+    eventually(
+        TIMEOUT,
+        "only the lasting connections and this test are left",
+        || {
+            let open = direct.stat("curr_connections");
+            (open == LANES + 2)
+                .then_some(())
+                .ok_or(format!("{open} are open"))
+        },
+    );
     let mut client = Client::connect(router.addr());
     let keys: Vec<String> = (0..50).map(|index| format!("counter-{index}")).collect();
     for key in &keys {

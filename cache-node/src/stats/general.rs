@@ -83,6 +83,7 @@ fn write(node: &Node, mut lines: Lines<'_>) {
         .line("contents_generation", node.identity.generation)
         .line("contents_restored", u8::from(node.identity.is_restored))
         .line("hearth_version", service::internal::version())
+        .line("hearth_counters", node.router_counters.count())
         .line("hearth_sample_level", node.miss_reasons.sample.level())
         .line("hearth_ghost_hits", store.ghost_hits)
         .line("hearth_protocol_errors", ever.protocol_errors)

@@ -141,6 +141,10 @@ impl Files for SystemFiles {
         with_reserve(path, bytes.len(), || atomic_file::replace(path, bytes, survives))
     }
 
+    fn replace_if_room(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        atomic_file::replace(path, bytes, Survives::ProcessCrash)
+    }
+
     fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
         with_reserve(path, bytes.len(), || append(path, bytes, survives))
     }

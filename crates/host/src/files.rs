@@ -14,6 +14,11 @@ pub trait Files: Send + Sync {
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     /// Replaces or creates a file in one step.
     fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
+    /// Like [`Self::replace`], for a file that may be lost. It is not synced, and takes no reserve of a full disk.
+    #[doc(hidden)]
+    fn replace_if_room(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        self.replace(path, bytes, Survives::ProcessCrash)
+    }
     /// Appends to a file, which it creates if needed. A failed append leaves nothing.
     fn append(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
     /// Keeps only the first `length` bytes of a file.

@@ -19,6 +19,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::disk::counters::CountersFile;
 use crate::disk::gutter_keys::GutterKeys;
 use crate::disk::spool::{SpoolError, SyncPolicy};
 use crate::disk::storage::{Storage, Unassigned};
@@ -212,6 +213,7 @@ pub struct Ledger {
     pub lists_folder: PathBuf,
     /// The state directory and its files, until the ledger's background task takes them.
     pub(crate) storage: Mutex<Option<Storage>>,
+    pub(crate) counters_file: Mutex<Option<CountersFile>>,
     disk: Option<Disk>,
     gutter_keys: Arc<GutterKeys>,
     unassigned: Mutex<Unassigned>,
@@ -254,6 +256,8 @@ impl Ledger {
             ledger.router_id.clone_from(&storage.router_id);
             ledger.storage = Mutex::new(Some(storage));
             ledger.unassigned = Mutex::new(unassigned);
+            let counters = CountersFile::open(config.disk.files(), directory, ledger.state.get_mut());
+            ledger.counters_file = Mutex::new(Some(counters));
         }
         ledger.gutter_keys = Arc::new(GutterKeys::open(config.folder.as_deref(), &config.disk)?);
         ledger.disk = Some(config.disk);
@@ -299,6 +303,7 @@ impl Ledger {
             tls: Tls::default(),
             lists_folder: std::env::temp_dir(),
             storage: Mutex::default(),
+            counters_file: Mutex::default(),
             disk: None,
             gutter_keys: Arc::default(),
             unassigned: Mutex::default(),

@@ -99,6 +99,11 @@ pub mod internal {
         }
     }
 
+    /// The name of the counter that this router raises on its servers. On memcached, it is an item.
+    pub fn counter_name(ledger: &crate::Ledger) -> String {
+        ledger.own_keys.counter_name()
+    }
+
     /// Since when half of the servers have answered a poll.
     pub fn half_answered_since(ledger: &crate::Ledger) -> Option<std::time::Instant> {
         ledger.state.lock().standing.as_ref()?.reached.half_answered_since

@@ -91,6 +91,8 @@ pub struct ServerStats {
     pub forgotten_items: Option<u64>,
     /// Whether the server takes staged writes.
     pub has_stages: bool,
+    /// Whether the server has the command `hearth count`.
+    pub has_counters: bool,
     /// The stages that no router has ended in time.
     pub overdue_stages: u64,
     /// The level of the sample of keys, if the server has one.
@@ -203,6 +205,7 @@ impl ServerStats {
             "contents_age_ms" => self.contents_age_ms = number(),
             "hearth_forget_done" => self.last_forget_order = number(),
             "hearth_forgotten_items" => self.forgotten_items = number(),
+            "hearth_counters" => self.has_counters = true,
             STAT_STAGES => self.has_stages = true,
             STAT_OVERDUE => self.overdue_stages = count(),
             "hearth_sample_level" => self.sample_level = value.parse().ok(),

@@ -117,7 +117,14 @@ fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
                 hides_errors,
                 ..cluster(2, replicas)
             };
-            in_cluster_without(without, cluster, async |world| shared_locks(&world).await)
+            // Chance decides in which order a server that wakes up serves its connections.
+            let runs = (0..4).map(|run| {
+                in_cluster_without(without, cluster, async move |world| {
+                    sleep(250 * run * MS).await;
+                    shared_locks(&world).await
+                })
+            });
+            runs.sum::<usize>()
         })
     };
     assert_eq!([shared(None, false), shared(None, true)], [[0; 3]; 2]);

@@ -8,7 +8,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cache_node::simulated::{Connection, Process, Saved, Served};
+use cache_node::simulated::{Connection, Process, Saved, Served, Snapshot};
 use host::simulation::{Listener, Machine, Stream, elapsed};
 use host::{clock, random};
 use protocol::UnixSeconds;
@@ -38,13 +38,22 @@ pub(super) struct CacheServer {
     process: Rc<RefCell<Option<Process>>>,
     error: Rc<Cell<Option<ErrorReply>>>,
     stages: Rc<StageLog>,
+    traits: Rc<Cell<Option<Traits>>>,
+}
+
+/// What chance has chosen for a process at its start.
+#[derive(Clone, Copy)]
+struct Traits {
+    pid: usize,
+    /// Whether a node is of a release that has `hearth list`, `hearth forget` and `hearth count`.
+    is_recent: bool,
 }
 
 pub(super) struct Running {
     server: CacheServer,
     kind: ServerKind,
     capacity: Rc<Capacity>,
-    pid: usize,
+    traits: Traits,
     /// Wakes all connections after a `hearth` command, so that each notices if the command has fenced it off.
     fenced: Notify,
     /// The same for the links of a member.
@@ -53,8 +62,6 @@ pub(super) struct Running {
     listed: RefCell<BTreeSet<String>>,
     /// Whether memcached's only crawler is sending a key list.
     is_crawling: Cell<bool>,
-    /// Whether a node is of a release that has `hearth list` and `hearth forget`.
-    takes_selections: bool,
 }
 
 fn now() -> UnixSeconds {
@@ -87,6 +94,23 @@ impl CacheServer {
         self.start_with(machine, kind, move || {
             Process::start(random::u64(), now(), saved.as_ref())
         })
+    }
+
+    /// Takes a snapshot of the server's virtual machine.
+    pub(super) fn snapshot(&self) -> Option<Snapshot> {
+        self.process.borrow().as_ref().map(Process::snapshot)
+    }
+
+    /// Lets the same process go on from a snapshot. Its connections break.
+    pub(super) fn revert(self, machine: Machine, kind: (ServerKind, Rc<Capacity>), snapshot: Snapshot) {
+        self.start_with(machine, kind, move || {
+            Process::revert(random::u64(), now(), snapshot)
+        });
+    }
+
+    /// Answers a request that no router has sent.
+    pub(super) fn ask(&self, request: &str) -> BytesMut {
+        ask(self.process.borrow_mut().as_mut().expect("it runs"), request)
     }
 
     /// Starts another application's server. It has run for an hour, and has its own values for the same keys.
@@ -140,10 +164,7 @@ impl CacheServer {
         let is_restart = elapsed() > FIRST_STARTS_WITHIN;
         async move {
             own.process.replace(Some(start()));
-            let running = Rc::new(Running {
-                server: own,
-                kind,
-                capacity,
+            let traits = own.traits.get().unwrap_or_else(|| Traits {
                 // Use process id 1 half of the time: in a container, a restarted server has the same id as
                 // before.
                 pid: match [1, 2 + random::below(30_000)][random::below(2)] {
@@ -151,11 +172,18 @@ impl CacheServer {
                     1 if elapsed() < Duration::from_secs(1) && is_restart => 2,
                     pid => pid,
                 },
+                is_recent: kind != ServerKind::Memcached && random::below(4) > 0,
+            });
+            own.traits.set(Some(traits));
+            let running = Rc::new(Running {
+                server: own,
+                kind,
+                capacity,
+                traits,
                 fenced: Notify::new(),
                 fenced_links: RefCell::default(),
                 listed: RefCell::default(),
                 is_crawling: Cell::new(false),
-                takes_selections: kind != ServerKind::Memcached && random::below(4) > 0,
             });
             started(&running);
             let listener = Listener::bind(port);
@@ -268,7 +296,7 @@ impl Running {
         stream.write_all(&out.split()).await?;
         let line = input.iter().position(|byte| *byte == b'\n').unwrap_or(0);
         // Three in four are too old for an exact list.
-        if input.starts_with(EXACT_LIST) && self.pid % 2 == 1 {
+        if input.starts_with(EXACT_LIST) && self.traits.pid % 2 == 1 {
             drop(input.split_to(line + 1));
             return stream.write_all(b"BADCLASS invalid class id\r\n").await;
         }
@@ -358,7 +386,7 @@ impl Running {
         let mut own = String::new();
         for line in stats.split_inclusive('\n') {
             match line.split(' ').nth(1) {
-                Some("pid") => drop(write!(own, "STAT pid {}\r\n", self.pid)),
+                Some("pid") => drop(write!(own, "STAT pid {}\r\n", self.traits.pid)),
                 Some("version") if self.kind == ServerKind::Memcached => {
                     own += "STAT version 1.6.38\r\nSTAT libevent 2.1.12-stable\r\n";
                 }
@@ -368,7 +396,8 @@ impl Running {
                 Some(STAT_STAGES) if self.server.stages.is_on && self.kind != ServerKind::Memcached => {
                     own += line
                 }
-                Some(name) if name.starts_with("hearth_forg") && self.takes_selections => own += line,
+                Some(name) if name.starts_with("hearth_forg") && self.traits.is_recent => own += line,
+                Some("hearth_counters") if self.traits.is_recent => own += line,
                 None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => {
                     own += line
                 }

@@ -28,6 +28,9 @@ const SENT_WITHIN: Duration = Duration::from_secs(3);
 /// A router has saved its state within this time after its disk works again.
 const CATCHES_UP_WITHIN: Duration = Duration::from_millis(1500);
 
+/// How long a virtual machine stands still while it is reverted.
+const REVERTS_WITHIN: Duration = Duration::from_millis(200);
+
 /// The default of `--replica-read-lease`.
 const READ_LEASE: Duration = Duration::from_millis(300);
 
@@ -148,6 +151,23 @@ impl Faults {
             machine.resume();
         };
         self.while_away(process, pause).await;
+    }
+
+    /// Takes a snapshot of a server's virtual machine, and reverts to it when `lasts` has passed.
+    pub(super) async fn revert(&self, server: usize, lasts: Duration) {
+        let process = self.world.servers[server].process.borrow().clone();
+        let Some(snapshot) = process.snapshot() else {
+            return;
+        };
+        sleep(lasts).await;
+        let revert = async {
+            let machine = self.world.machine(Process::Server(server));
+            machine.cut_power();
+            sleep(REVERTS_WITHIN).await;
+            let capacity = Rc::clone(&self.world.servers[server].capacity);
+            process.revert(machine, (self.world.cluster.server_kind, capacity), snapshot);
+        };
+        self.while_away(Process::Server(server), revert).await;
     }
 
     pub(super) async fn answer_with_errors(&self, server: usize, reply: ErrorReply, lasts: Duration) {

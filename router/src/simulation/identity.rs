@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use host::simulation::Dice;
 
+use super::layouts::FIRST_SEED;
 use super::plan::{
     Coordinator, Directory, EVENTS_MS, Edit, End, Event, Extra, FaultProfile, OldMachine, Plan, Process,
     ServerKind, Way, What,
@@ -144,6 +145,34 @@ impl Plan {
         }
     }
 
+    /// Replaces the events of some storms by the revert of a server, which a router's restart may meet. The routers
+    /// cannot notice a revert if other faults keep them from the server after its snapshot, or if that is older than
+    /// their counter.
+    pub(super) fn draw_revert(&mut self) {
+        let mut dice = Dice(self.seed.rotate_left(24) ^ 0x2E_7E27);
+        let cluster = &self.cluster;
+        if self.seed < FIRST_SEED || cluster.profile != FaultProfile::Storm || !dice.one_in(12) {
+            return;
+        }
+        let server = dice.below(cluster.servers);
+        let router = Process::Router(dice.below(cluster.routers));
+        let restart = What::Restart(router, dice.pick(&[End::Orderly, End::Kill]), Directory::Same);
+        let mut events = vec![(2000, 5000, What::Revert(server))];
+        match dice.below(4) {
+            0 => events.push((6700, 1000, restart)),
+            1 => events.push((6900 + dice.below(1000) as u64, 100, restart)),
+            2 => events.push((2000, 5000, What::Revert((server + 1) % cluster.servers))),
+            _ => {}
+        }
+        let event = |(at_ms, lasts_ms, what)| Event {
+            at: Duration::from_millis(at_ms),
+            lasts: Duration::from_millis(lasts_ms),
+            what,
+            seed: dice.roll(),
+        };
+        self.events = events.into_iter().map(event).collect();
+    }
+
     pub(super) fn has(&self, kind: impl Fn(&What) -> bool) -> bool {
         self.events.iter().any(|event| kind(&event.what))
     }
@@ -180,6 +209,7 @@ impl Plan {
         !self.has(|what| match what {
             What::Restart(_, _, directory) => matches!(directory, Directory::Older | Directory::Copied),
             What::MoveName(..) | What::SwapNames(_) | What::SwapMachines(_) | What::NewAddresses => true,
+            What::Revert(_) => true,
             _ => false,
         })
     }

@@ -77,6 +77,7 @@ mod outages;
 mod promotions;
 mod regressions;
 mod replies;
+mod reverts;
 mod saved;
 mod stranded;
 mod tests;

@@ -199,6 +199,8 @@ pub(super) enum What {
     /// This server answers with errors.
     Errors(usize, ErrorReply),
     Restart(Process, End, Directory),
+    /// A snapshot is taken of a server's virtual machine, and the machine is reverted to it at the end.
+    Revert(usize),
     Pause(Process),
     Disk(usize, DiskState),
     /// Clients that only read ask for so many times the capacity of the servers.

@@ -206,7 +206,7 @@ enums! {
         Links(usize, Process, Link, Link), NoServers(usize, Link), Isolate(Process, Link),
         Stick(usize, Process, Direction, u8), Late(usize, Request), Cut(usize, Process, Direction, usize),
         List { router, without, way }, Copies(usize, usize), Roll(usize, End), Abort(usize), DeletePrefix(usize),
-        Promote { router, force },
+        Promote { router, force }, Revert(usize),
         StoreLate(usize), Drain { router, server }, Routes(Edit), NewAddresses, MoveName(usize, OldMachine),
         WrongName(usize), SwapNames(usize), SwapMachines(usize), Stranger(usize), SecondList { router, servers };
 }

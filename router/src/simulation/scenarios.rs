@@ -49,6 +49,7 @@ impl Plan {
         plan.cluster.stages = super::stages::are_in_seed(seed);
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
+        plan.draw_revert();
         plan
     }
 

@@ -397,6 +397,7 @@ impl Story {
                 may_forget.then(|| operator.doubt());
             }
             What::Errors(server, reply) => faults.answer_with_errors(server, reply, lasts).await,
+            What::Revert(server) => faults.revert(server, lasts).await,
             What::Pause(process) => faults.pause(process, lasts).await,
             What::Disk(router, state) => {
                 faults.spoil_disk(router, state, lasts).await;

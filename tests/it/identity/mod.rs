@@ -3,6 +3,7 @@
 mod contents;
 mod names;
 mod records;
+mod reverts;
 mod start;
 
 use std::time::Duration;

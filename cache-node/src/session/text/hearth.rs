@@ -1,5 +1,5 @@
-//! The commands that routers send to a node: `hearth hello`, `hearth fence`, `hearth epoch`, and those of
-//! [`selection`].
+//! The commands that routers send to a node: `hearth hello`, `hearth fence`, `hearth epoch`, `hearth count`, and
+//! those of [`selection`].
 //!
 //! The shared decoder does not know them. A router therefore answers its own clients with `ERROR`, and the
 //! node picks them from the lines that the decoder rejects.
@@ -17,7 +17,7 @@ use crate::session::Next;
 /// Maximum length in bytes of one argument of a `hearth` command, such as a router name.
 const WORD_BYTES_MAX: usize = 250;
 
-const USAGE: &[u8] = b"usage: hearth hello|fence ROUTER RUN NUMBER, or hearth epoch SCOPE NUMBER; \
+const USAGE: &[u8] = b"usage: hearth hello|fence ROUTER RUN NUMBER, or hearth epoch|count NAME NUMBER; \
     a word has at most 250 bytes";
 
 #[derive(Debug)]
@@ -25,6 +25,7 @@ pub(super) enum Command {
     Hello(Name),
     Fence(Name),
     Epoch { scope: Box<[u8]>, number: u64 },
+    Count { name: Box<[u8]>, step: u64 },
     OnKeys(selection::Command),
     Malformed,
 }
@@ -64,6 +65,10 @@ impl Command {
                 scope: scope.into(),
                 number,
             }),
+            [b"count", name] => Some(Self::Count {
+                name: name.into(),
+                step: number,
+            }),
             _ => None,
         }
     }
@@ -97,6 +102,11 @@ impl Command {
             Self::Epoch { scope, number } => own
                 .epoch(&scope, number, cx.now, close)
                 .map(|()| out.extend_from_slice(reply::OK)),
+            Self::Count { name, step } => {
+                let value = node.router_counters.raise(name, step, || cx.rng.random());
+                out.extend_from_slice(format!("{value}\r\n").as_bytes());
+                Ok(())
+            }
             Self::OnKeys(command) => {
                 // The gate stays locked meanwhile, so a fence waits for the command.
                 let gate = own.gate();

@@ -3,7 +3,7 @@
 //! | name | content |
 //! |---|---|
 //! | `hearth.debts`, `hearth.debts.lock` | stale flags |
-//! | `hearth.notices.…` | notices of pending deletes, the records in force, the coordinator, and receipts |
+//! | `hearth.notices.…` | notices of pending deletes, the records in force, the coordinator, receipts, and the counter that shows a revert |
 //! | `hearth.routers` | the server lists of routers without a coordinator |
 //! | `hearth.turn.…` | the lease to write a key, in a pool with replicas |
 //! | `KEY\|#\|hearth.misses` | the marker of `KEY`, against late stores |

@@ -94,6 +94,15 @@ impl OwnKeys {
         }
     }
 
+    /// The name of the counter that shows a reverted server. Routers with other prefixes have another one, because they
+    /// must notice a revert and delete their keys themselves.
+    pub(crate) fn counter_name(&self) -> String {
+        let mut prefixes = self.0.to_vec();
+        prefixes.sort();
+        let hash = crc32fast::hash(&prefixes.join(&b' '));
+        format!("hearth.notices.counter.{hash:08x}")
+    }
+
     pub fn have(&self, key: &[u8]) -> bool {
         self.are_all() || self.0.iter().any(|prefix| key.starts_with(prefix))
     }

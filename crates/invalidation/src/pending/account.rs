@@ -17,6 +17,7 @@ use crate::pending::blocked_keys::BlockedKeys;
 use crate::pending::cleared::{Cleared, PatternDelete};
 use crate::pending::conduct::Conduct;
 use crate::pending::contents::{Identity, Kind};
+use crate::pending::counter::Counter;
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
 use crate::pending::held_keys::HeldKeys;
@@ -155,6 +156,7 @@ pub(crate) struct Account {
     /// Set when a worker asks which program the server runs: memcached, `cache-node` or something else.
     pub to_identify: Option<Arc<Server>>,
     pub contents: Acceptance,
+    pub counter: Counter,
     /// The process that this router saw last.
     pub process: Option<Identity>,
     /// When the router last found a new server process at this address.
@@ -199,6 +201,7 @@ impl Account {
             kind: None,
             to_identify: None,
             contents: Acceptance::default(),
+            counter: Counter::default(),
             process: None,
             replaced_at: None,
             started_unix: None,
@@ -220,6 +223,7 @@ impl Account {
     pub(crate) fn forget_contents(&mut self) {
         let contents = std::mem::take(&mut self.contents);
         self.process = None;
+        self.counter.forget();
         if let Some(accepted) = contents.own()
             && contents.presumed().is_none()
         {
@@ -344,6 +348,11 @@ impl Account {
     /// Whether to ask the server for its contents, although no client may do that.
     pub(crate) fn needs_probe(&self) -> bool {
         self.is_in_use() && (self.contents.is_disputed() || self.contents.has_stranger())
+    }
+
+    /// Whether the router raises a counter on the server. The requests to a proxy may reach several servers.
+    pub(crate) fn has_counter(&self) -> bool {
+        self.is_in_use() && self.kind.is_some_and(Kind::is_greeted)
     }
 
     /// Whether this router itself has pending deletes or timed-out writes for the server.

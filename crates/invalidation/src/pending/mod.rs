@@ -8,6 +8,7 @@ pub(crate) mod blocked_keys;
 pub(crate) mod cleared;
 pub(crate) mod conduct;
 pub(crate) mod contents;
+pub(crate) mod counter;
 pub(crate) mod gaps;
 pub(crate) mod gate;
 pub(crate) mod held_keys;

@@ -7,6 +7,7 @@
 //! ```text
 //! hearth hello ROUTER RUN NUMBER     names the connection, so that any router can fence it (cache-node only)
 //! stats                              shows whether the server still has the contents that the router saw
+//! hearth count NAME 1                shows whether it has gone back in time (`incr` on memcached)
 //! ```
 //!
 //! A new connection to another router begins with `config from RUN`, so that both learn the other's process.
@@ -28,10 +29,11 @@ use crate::ledger::Ledger;
 use crate::notices::statement::{ConnectionName, LateWrites, Text};
 use crate::pending::accepted::Acceptance;
 use crate::pending::contents::{Identity, Kind, Sighting};
+use crate::pending::counter::{Asked, Keeping};
 use crate::pending::gate::ServerBacklog;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::{LATE_MAX, Link, Unanswered};
-use crate::tasks::contents::sight;
+use crate::tasks::contents::{note_count, sight};
 
 /// How long the first connection to a server waits to learn which program the server runs.
 pub const FIRST_CONTACT_MAX: Duration = Duration::from_millis(250);
@@ -62,7 +64,18 @@ pub struct Greeting {
     awaits_hello: bool,
     run: Option<String>,
     stats: ServerStats,
+    has_stats: bool,
+    /// `None` if the router knows no value that the counter could be compared with.
+    count: Option<Count>,
     bytes: usize,
+}
+
+/// The part of a handshake that raises the server's counter.
+#[derive(Debug)]
+struct Count {
+    keeping: Keeping,
+    asked: Asked,
+    value: Option<u64>,
 }
 
 impl Greeting {
@@ -83,6 +96,12 @@ impl Greeting {
             }
             return Ok(true);
         }
+        if let Some(count) = &mut self.count
+            && self.has_stats
+        {
+            count.value = line.trim().parse().ok();
+            return Ok(true);
+        }
         match (std::mem::take(&mut self.awaits_hello), line.split_once(' ')) {
             _ if self.bytes > GREETING_MAX_BYTES => {
                 return Err(self.failed("the reply to `stats` has no end"));
@@ -93,7 +112,10 @@ impl Greeting {
                 let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
                 self.stats.read_line(name, value);
             }
-            (false, None) if line == "END" => return Ok(true),
+            (false, None) if line == "END" => {
+                self.has_stats = true;
+                return Ok(self.count.is_none());
+            }
             _ => return Err(self.failed(&line)),
         }
         Ok(false)
@@ -136,6 +158,11 @@ impl Greeting {
         let has_stages = self.stats.has_stages;
         connection.gate.has_stages.store(has_stages, Ordering::Relaxed);
         let kind = Kind::of(&self.stats);
+        let keeping = match self.stats.has_counters {
+            true => Keeping::Node,
+            false => Keeping::Item,
+        };
+        state.accounts[number].counter.keeping = keeping;
         let Some(seen) = Sighting::read(&self.stats, self.run.as_deref()) else {
             // If a `cache-node` has newly taken this address, reconnect and send `hearth hello`. A node that
             // refuses that command counts as an unknown program.
@@ -149,6 +176,15 @@ impl Greeting {
         };
         learn_kind(&mut state, number, kind);
         sight(&mut state, number, &seen, self.asked_at)?;
+        if let Some(count) = &self.count {
+            // A node that lacks `hearth count` closes the connection, and one that has it was asked for the wrong counter.
+            if count.keeping != keeping && kind == Kind::Node {
+                return Err(io::Error::other("the server was replaced"));
+            }
+            if let Some(value) = count.value {
+                note_count(&mut state, number, &count.asked, (value, &seen.identity));
+            }
+        }
         connection.must_empty = state.accounts[number].backlog.is_everything();
         connection.identity = Some(seen.identity);
         Ok(connection)
@@ -157,7 +193,7 @@ impl Greeting {
 
 fn learn_kind(state: &mut LedgerState, number: usize, kind: Kind) {
     let account = &mut state.accounts[number];
-    account.kind = Some(kind);
+    let is_new = account.kind.replace(kind) != Some(kind);
     account
         .gate
         .is_greeted
@@ -168,6 +204,9 @@ fn learn_kind(state: &mut LedgerState, number: usize, kind: Kind) {
         account.process = None;
         state.save_doubts();
         state.refresh(number);
+    }
+    if is_new {
+        state.wakers.supervisor.notify_one();
     }
 }
 
@@ -389,12 +428,22 @@ impl Ledger {
             late: 0,
             answered: 0,
         };
-        let request = match kind {
+        let mut request = match kind {
             Kind::Node => connection.name().command("hello") + "stats\r\n",
             Kind::Memcached => "stats\r\n".to_owned(),
             _ if connection.is_introduced => format!("config from {}\r\n", self.run),
             Kind::Other | Kind::Silent => String::new(),
         };
+        let counter = &self.state.lock().accounts[connection.gate.number].counter;
+        let mut count = None;
+        if kind.is_greeted() && counter.is_known() {
+            request += &counter.keeping.request(&self.own_keys.counter_name(), 1);
+            count = Some(Count {
+                keeping: counter.keeping,
+                asked: counter.ask(),
+                value: None,
+            });
+        }
         Greeting {
             connection,
             request,
@@ -402,6 +451,8 @@ impl Ledger {
             awaits_hello: kind == Kind::Node,
             run: None,
             stats: ServerStats::default(),
+            has_stats: false,
+            count,
             bytes: 0,
         }
     }

@@ -14,6 +14,7 @@ use crate::keys::backlog::EVERYTHING;
 use crate::ledger::Ledger;
 use crate::pending::accepted::{Accepted, Probe, Verdict};
 use crate::pending::contents::{Identity, Kind, Sighting, has_restarted};
+use crate::pending::counter::Asked;
 use crate::pending::state::LedgerState;
 use crate::pending::unanswered::Unanswered;
 
@@ -115,6 +116,7 @@ pub(crate) fn sight(
                 "the server has other contents than before, for example from a snapshot: it is emptied before it is read"
             );
             state.accounts[number].totals.distrusted += 1;
+            state.accounts[number].counter.needs_new_series = true;
             state.add(number, EVERYTHING);
         }
         Some(Verdict::Continued) | None => {}
@@ -141,6 +143,27 @@ pub(crate) fn sight(
         doubt.since <= asked_at && doubt.sent_to.as_ref().is_some_and(has_ended)
     });
     Ok(())
+}
+
+/// Judges the value of the counter that a process has returned.
+pub(crate) fn note_count(
+    state: &mut LedgerState,
+    number: usize,
+    asked: &Asked,
+    (value, by): (u64, &Identity),
+) {
+    let account = &mut state.accounts[number];
+    if !account.counter.note(asked, value, by) || host::without(host::Rule::ContentsAreChecked) {
+        return;
+    }
+    if !account.backlog.is_everything() {
+        warn!(
+            server = account.name,
+            "the server has gone back to an earlier state, for example a snapshot of its virtual machine: it is emptied before it is read"
+        );
+        account.totals.distrusted += 1;
+    }
+    state.add(number, EVERYTHING);
 }
 
 impl Ledger {

@@ -5,6 +5,7 @@ pub(crate) mod clearer;
 pub(crate) mod cluster;
 pub(crate) mod connections;
 pub(crate) mod contents;
+mod counter;
 pub(crate) mod deleter;
 pub(crate) mod flagger;
 pub(crate) mod matching;

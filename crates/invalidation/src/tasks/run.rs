@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use host::disk::Disk;
 use parking_lot::Mutex;
@@ -34,6 +34,7 @@ const DISK_REST: Duration = Duration::from_millis(50);
 enum Role {
     Identify,
     Probe,
+    Count,
     Delete,
     Clear,
     Sweep,
@@ -58,6 +59,7 @@ impl Ledger {
         let mut announcer = cluster.clone().map(Announcer::new);
         let poller = cluster.clone().map(Poller::new);
         let gutter_keys = self.gutter_keys();
+        let mut counters = self.counters_file.lock().take().zip(self.state_disk());
         tokio::select! {
             biased;
             // Stop on the shutdown signal, and also on an error, which means that its sender was dropped.
@@ -66,6 +68,7 @@ impl Ledger {
             () = self.watch_slow_replicas() => {}
             _ = gutter_keys.run() => {}
             () = optional(writer.as_ref().map(|writer| writer.run(&self))) => {}
+            () = optional(counters.as_mut().map(|(file, disk)| self.keep_saving_counters(file, disk))) => {}
             () = optional(announcer.as_mut().map(Announcer::run)) => {}
             () = optional(poller.as_ref().map(Poller::run)) => {}
         }
@@ -77,6 +80,9 @@ impl Ledger {
             // These have a batch of their own, because the disk may still lack the room for them.
             self.state.lock().save_refused();
             writer.write_batch(&self).await;
+            if let Some((file, disk)) = &mut counters {
+                self.save_counters(file, disk).await;
+            }
             // Wait for a disk write that is still running, because it holds the lock on the state directory.
             writer.disk.run(|_| ()).await;
         }
@@ -89,12 +95,13 @@ impl Ledger {
     }
 
     async fn supervise(self: &Arc<Self>) {
+        let started = clock::now();
         let mut tasks = BTreeMap::new();
         let mut flaggers: Vec<(ReplicatedPool, Vec<Task>)> = Vec::new();
         loop {
             let has_deadlines = self.state.lock().expire(clock::now());
             self.state.lock().review_aside();
-            self.start_tasks(&mut tasks);
+            self.start_tasks(&mut tasks, started);
             if host::checks_invariants() {
                 self.state.lock().check_invariants();
             }
@@ -119,7 +126,7 @@ impl Ledger {
         }
     }
 
-    fn start_tasks(self: &Arc<Self>, tasks: &mut BTreeMap<(usize, Role), Task>) {
+    fn start_tasks(self: &Arc<Self>, tasks: &mut BTreeMap<(usize, Role), Task>, started: Instant) {
         tasks.retain(|_, task| task.is_running());
         let mut state = self.state.lock();
         let now = clock::now();
@@ -136,6 +143,11 @@ impl Ledger {
                 tasks
                     .entry((number, Role::Probe))
                     .or_insert_with(|| Task::spawn(Arc::clone(self).probe_again(number)));
+            }
+            if account.has_counter() {
+                tasks
+                    .entry((number, Role::Count))
+                    .or_insert_with(|| Task::spawn(Arc::clone(self).raise_counter(number, started)));
             }
             let deleter = || Deleter {
                 ledger: Arc::clone(self),

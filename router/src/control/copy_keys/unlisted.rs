@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use invalidation::internal::lasting_names;
+use invalidation::internal::{counter_name, lasting_names};
 use servers::clock;
 use servers::internal::ServerStats;
 use servers::key_list::open;
@@ -26,7 +26,8 @@ const COUNT_PAUSE: Duration = Duration::from_millis(20);
 /// Whether the server has no items but the routers' own. There is then nothing to copy.
 pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<bool> {
     let mut connection = open(server, &shared.settings.tls).await?;
-    let names = lasting_names(&shared.control_settings.prefix);
+    let mut names = lasting_names(&shared.control_settings.prefix);
+    names.push(counter_name(&shared.invalidations));
     for _ in 0..COUNTS_MAX {
         if has_only(&mut connection, &names).await? {
             return Ok(true);
