@@ -93,11 +93,14 @@ impl Route for HeldWrite {
             if !self.await_turn(&cx).await {
                 return Reply::server_error("earlier writes of the key take too long");
             }
-            if let Some(probe) = probe
-                && let reply = probe.await
-                && Ended::of(&reply) == Ended::SilentServer
-            {
-                return reply;
+            if let Some(probe) = probe {
+                let reply = probe.await;
+                if Ended::of(&reply) == Ended::SilentServer {
+                    return reply;
+                }
+                if !reply.failed() {
+                    (self.writes.open).note_probe_reply(self.ticket, self.began_us + cx.now().0);
+                }
             }
             Reply::nothing(&request)
         })

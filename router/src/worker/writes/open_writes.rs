@@ -344,6 +344,12 @@ impl OpenWrites {
         });
     }
 
+    /// Notes that a write is sent only now, after the reply to its probe. The writes behind it allow it a whole timeout.
+    pub(crate) fn note_probe_reply(&self, ticket: Ticket, now_us: u64) {
+        let mut slot = self.slot(ticket.key);
+        slot.release_all(ticket.key, now_us, |delay| delay.replied_at_us = now_us);
+    }
+
     /// Notes a write of the router's own. All later writes of its key wait until the result is dropped.
     pub(crate) fn block(&self, arrival: Arrival) -> Block<'_> {
         let (ticket, _) = self.begin(arrival, b"");
