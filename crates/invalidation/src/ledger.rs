@@ -26,7 +26,7 @@ use crate::disk::storage::{Storage, Unassigned};
 use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::{OwnKeys, Pattern, Rings, Scope};
 use crate::notices::bulletin::Bulletin;
-use crate::notices::in_force::InForce;
+use crate::notices::in_force::{InForce, Published};
 use crate::notices::statement::Report;
 use crate::pending::account::{Account, Flagged, KeySet, Totals};
 use crate::pending::ack::{Ack, AckOutcome};
@@ -220,7 +220,9 @@ pub struct Ledger {
     /// The replicated pools whose routers share stale flags.
     pub(crate) flagged_pools: Mutex<Vec<ReplicatedPool>>,
     /// The records that this router uses, and whether they have changed since its start.
-    pub(crate) in_force: Mutex<(InForce, bool)>,
+    pub(crate) in_force: Mutex<(Published, bool)>,
+    /// What the servers have said of the records in force before this router wrote there. `None` once it has served.
+    pub(crate) found_at_start: Mutex<Option<Vec<Published>>>,
     /// Whether the router has yet to get the records of pools from its coordinator.
     pub(crate) lacks_records: AtomicBool,
     /// The router processes that an operator has declared gone for good, until nothing of them is left.
@@ -309,6 +311,7 @@ impl Ledger {
             unassigned: Mutex::default(),
             flagged_pools: Mutex::default(),
             in_force: Mutex::default(),
+            found_at_start: Mutex::new(Some(Vec::new())),
             lacks_records: AtomicBool::new(false),
             given_up: Mutex::default(),
             peers: watch::Sender::new(Peers {
@@ -727,11 +730,11 @@ impl Ledger {
     /// off from the coordinator.
     pub fn set_in_force(&self, in_force: InForce) {
         let (before, has_changed) = &mut *self.in_force.lock();
-        if *before != in_force && *before != InForce::default() {
+        if before.in_force != in_force && before.in_force != InForce::default() {
             *has_changed = true;
             self.wakers.server_poller.notify_one();
         }
-        *before = in_force;
+        before.advance(in_force);
     }
 
     /// Says whether the router has yet to get its records from the coordinator. The ledger has a session of its own,

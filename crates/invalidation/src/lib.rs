@@ -104,6 +104,23 @@ pub mod internal {
         ledger.own_keys.counter_name()
     }
 
+    /// Whether the servers showed at this router's start that its cluster had gone on from this epoch of `pool`.
+    pub fn was_passed(ledger: &crate::Ledger, pool: &str, epoch: u64) -> bool {
+        let found = ledger.found_at_start.lock();
+        found.iter().flatten().any(|item| item.has_passed(pool, epoch))
+    }
+
+    /// Lets [`was_passed`] be false from now on.
+    pub fn stop_looking_back(ledger: &crate::Ledger) {
+        ledger.found_at_start.lock().take();
+    }
+
+    /// Writes this router's records to the servers, although they have not changed.
+    pub fn publish_in_force(ledger: &crate::Ledger) {
+        ledger.in_force.lock().1 = true;
+        ledger.wakers.server_poller.notify_one();
+    }
+
     /// Since when half of the servers have answered a poll.
     pub fn half_answered_since(ledger: &crate::Ledger) -> Option<std::time::Instant> {
         ledger.state.lock().standing.as_ref()?.reached.half_answered_since

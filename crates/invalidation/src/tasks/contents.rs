@@ -170,7 +170,7 @@ impl Ledger {
     /// Fails if this router has an empty state directory, and has not read its cluster's record yet. Only the record
     /// shows whether the server at `address` belongs to another application, so the router must not delete there.
     pub(crate) fn expect_own_contents(&self, address: &Address) -> io::Result<()> {
-        let has_records = !self.in_force.lock().0.kinds.is_empty();
+        let has_records = !self.in_force.lock().0.in_force.kinds.is_empty();
         let state = self.state.lock();
         let is_known = (state.find(address))
             .is_some_and(|account| account.contents.own().is_some() && account.contents.presumed().is_none());

@@ -26,7 +26,7 @@ use crate::keys::own_items;
 use crate::ledger::{Ledger, Peers};
 use crate::notices::bulletin::BulletinCopy;
 use crate::notices::heartbeat::Heartbeat;
-use crate::notices::in_force::InForce;
+use crate::notices::in_force::{InForce, Published};
 use crate::notices::polls::{self, Outcome, Post};
 use crate::notices::shared_item::{self, Checked, Checker, Item};
 use crate::notices::statement::{Line, Lines, Statement};
@@ -74,6 +74,8 @@ struct Watcher {
     post: RefCell<Post>,
     /// What the server says of the records in force, while this process has never reached its coordinator.
     found: RefCell<InForce>,
+    /// Whether the server was asked for those records before this process wrote them.
+    has_looked_back: Cell<bool>,
     /// Whether the last poll has found no item, and the next one waits for the common beat.
     rests: Cell<bool>,
     wake: Notify,
@@ -87,7 +89,7 @@ struct Link {
     item: Option<Item>,
     lines: Lines,
     /// The records that were last written on this connection.
-    told: InForce,
+    told: Published,
     /// `None` for a proxy, because the routers behind it have a coordinator of their own.
     bulletin: Option<BulletinCopy>,
 }
@@ -207,6 +209,7 @@ impl Poller {
                     post: RefCell::new(former.map(|former| former.post.take()).unwrap_or_default()),
                     server,
                     found: RefCell::default(),
+                    has_looked_back: Cell::new(false),
                     rests: Cell::new(false),
                     wake: Notify::new(),
                 });
@@ -387,7 +390,7 @@ impl Poller {
         if exchange.needs_heartbeat(&cluster.ledger.state.lock(), now) {
             heartbeat.prolong(second);
         }
-        let in_force = cluster.ledger.in_force.lock().0.clone();
+        let in_force = cluster.ledger.in_force.lock().0.in_force.clone();
         Some(Line {
             statement: Statement::clone(&statement),
             beat: heartbeat.at(second, &in_force),
@@ -406,7 +409,7 @@ impl Poller {
             checker: Checker::new(kind.is_greeted()),
             item: None,
             lines: Lines::new(),
-            told: InForce::default(),
+            told: Published::default(),
             bulletin: kind.is_greeted().then(BulletinCopy::new),
         })
     }
@@ -419,6 +422,7 @@ impl Poller {
             None => self.connect(&watcher.server).await?,
         };
         let outcome = self.exchange_lines(&mut link).await?;
+        self.look_back(watcher, &mut link).await?;
         self.share_records(watcher, &mut link).await?;
         if let (Some(bulletin), Some(copy)) = (self.cluster.ledger.bulletin.get(), &mut link.bulletin) {
             let server = watcher.server.address.to_string();
@@ -435,6 +439,26 @@ impl Poller {
         Ok(outcome)
     }
 
+    /// Reads once which records were in force before this router started.
+    async fn look_back(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
+        let found_at_start = &self.cluster.ledger.found_at_start;
+        let is_proxy = link.bulletin.is_none();
+        if is_proxy || watcher.has_looked_back.get() || found_at_start.lock().is_none() {
+            return Ok(());
+        }
+        let key = own_items::lasting::in_force_of(&self.key);
+        if link.checker.check(&mut link.connection, &key, None).await? != Checked::Missing {
+            let item = Published::read(&mut link.connection, &key).await?;
+            if let Some(found) = &mut *found_at_start.lock()
+                && !found.contains(&item)
+            {
+                found.push(item);
+            }
+        }
+        watcher.has_looked_back.set(true);
+        Ok(())
+    }
+
     /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
     async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
         let cluster = &self.cluster;
@@ -442,8 +466,8 @@ impl Poller {
         let lacks_records = cluster.ledger.lacks_records.load(Ordering::Relaxed);
         if cluster.renewed.get().is_none() || lacks_records {
             if cluster.is_out_of_touch(clock::now()) || cluster.started + polls::LEASE <= clock::now() {
-                let found = InForce::read(&mut link.connection, &key).await?;
-                watcher.found.replace(found);
+                let found = Published::read(&mut link.connection, &key).await?;
+                watcher.found.replace(found.in_force);
             }
             return Ok(());
         }

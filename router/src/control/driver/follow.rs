@@ -138,6 +138,7 @@ impl Driver {
         let served = self.serving.followed();
         if self.lines.differ() {
             self.mark_after_takeover(&before);
+            self.replace_passed_records();
         } else if let Some(served) = served {
             self.mark_what_became_old(&served);
         } else if !self.seen.is_joining() && self.deployment.has_coordinator {
@@ -197,7 +198,7 @@ impl Driver {
     }
 
     /// Marks the keys on the servers of `now` as possibly stale, except those that `was` placed there too.
-    fn mark_all_but(&mut self, pool: &str, was: Option<&PoolRecord>, now: &PoolRecord) {
+    pub(super) fn mark_all_but(&mut self, pool: &str, was: Option<&PoolRecord>, now: &PoolRecord) {
         let placed = was.and_then(|was| self.builder.find(&self.base(), pool, &Placement::after(was)));
         let ring = placed.and_then(|placed| placed.view.ring().cloned());
         let owners = was.map(|was| addresses(&was.new)).unwrap_or_default();

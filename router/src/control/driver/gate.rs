@@ -58,7 +58,7 @@ impl Driver {
         let gate = &self.shared.gate;
         let reach = *self.shared.reach.borrow();
         gate.set(match (self.serving.gate(), reach) {
-            _ if self.awaits_first_notices() => Gate::Closed,
+            _ if self.awaits_first_notices() || self.may_lack_records() => Gate::Closed,
             (_, Reach::Minority) | (Gate::Closed, _) => Gate::Closed,
             (_, Reach::Unknown) => Gate::Paused,
             (gate, Reach::Enough) => gate,
@@ -70,8 +70,11 @@ impl Driver {
     /// Whether a starting router could serve, but would answer with misses because it has not yet read the pending
     /// deletes of the others.
     pub(super) fn awaits_first_notices(&self) -> bool {
+        matches!(self.serving.gate(), Gate::Open | Gate::OpenUntil(_)) && self.awaits_first_poll()
+    }
+
+    pub(super) fn awaits_first_poll(&self) -> bool {
         !self.has_served
-            && matches!(self.serving.gate(), Gate::Open | Gate::OpenUntil(_))
             && clock::now() < self.started + START_MAX
             && !self.shared.invalidations.is_informed()
     }

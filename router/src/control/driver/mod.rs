@@ -17,6 +17,7 @@ mod state;
 
 mod delayed_flush;
 mod lines;
+mod lost_records;
 mod new_records;
 mod old_replicas;
 mod pods;
@@ -49,6 +50,7 @@ use control::{Action, Decision};
 use coordination::internal::{LinedReport, run_link};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
+use invalidation::internal::stop_looking_back;
 use servers::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
@@ -164,6 +166,7 @@ impl Driver {
         self.pause_for_switch();
         self.rebuild_if_needed().await;
         self.confirm().await;
+        self.observe_lost_records();
         self.observe();
         self.observe_predecessors();
         self.offer_servers();
@@ -207,9 +210,12 @@ impl Driver {
         }
         // After a switch of routes, a copy by the former ones could bring an old value back.
         let is_pausing = self.serving.pausing().is_some();
-        decision
-            .jobs
-            .retain(|job| !is_pausing || job.copies_in().is_none());
+        // So could one by records from a backup, which only the first poll of the servers reveals.
+        let may_copy = !is_pausing && !self.awaits_first_poll();
+        decision.jobs.retain(|job| may_copy || job.copies_in().is_none());
+        if self.may_lack_records() {
+            decision.jobs.clear();
+        }
         self.run_jobs(&decision);
         self.save_if_needed().await;
         self.set_gate();
@@ -254,7 +260,11 @@ impl Driver {
             Action::Write(swap) | Action::Distrust(Some(swap)) => {
                 return write(swap, Vec::new(), Written::Record);
             }
-            Action::Found { swap, addresses } => return write(swap, addresses, Written::Record),
+            Action::Found { swap, addresses } => {
+                // A new record continues no earlier one, although its epoch may be among theirs.
+                stop_looking_back(&self.shared.invalidations);
+                return write(swap, addresses, Written::Record);
+            }
             Action::Want {
                 pool,
                 swap: Some(swap),

@@ -124,6 +124,7 @@ impl Driver {
             },
             serving: Serving::new(place.settings.mode, clock::now()),
             started: clock::now(),
+            lacks_records_since: None,
             has_served: false,
             has_store_failed: false,
             lines: Lines::default(),

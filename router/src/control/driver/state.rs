@@ -147,6 +147,8 @@ pub(crate) struct Driver {
 
     pub(super) serving: Serving,
     pub(super) started: Instant,
+    /// Since when the servers have shown newer records than the coordinator.
+    pub(super) lacks_records_since: Option<Instant>,
     /// Whether the gate has been open in this process, and whether a request to the store has failed in it.
     pub(super) has_served: bool,
     pub(super) has_store_failed: bool,
