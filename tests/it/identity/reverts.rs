@@ -17,23 +17,21 @@ use super::{KEYS, TIMEOUT, read, stores, until};
 
 const COUNTER: &str = "hearth.notices.counter.00000000";
 
-/// A server of 8 MiB that keeps its items in `directory` over a restart.
+/// A small server that keeps its items in `directory` over a restart.
 fn server(program: Program, address: Option<SocketAddr>, directory: &Path) -> Process {
     let port = address.map_or(0, |address| address.port()).to_string();
     let file = directory.join("items");
-    let mut args = vec![
-        "-l",
-        "127.0.0.1",
-        "-t",
-        "1",
-        "-m",
-        "8",
-        "-e",
-        file.to_str().unwrap(),
-    ];
+    let mut args = vec!["-l", "127.0.0.1", "-t", "1", "-e", file.to_str().unwrap()];
     match program {
-        Program::CacheNode => args.extend(["-p", &port]),
-        _ => args.extend(["-u", "root", "-p", if address.is_some() { &port } else { "-1" }]),
+        Program::CacheNode => args.extend(["-m", "8", "-p", &port]),
+        _ => args.extend([
+            "-m",
+            "48",
+            "-u",
+            "root",
+            "-p",
+            if address.is_some() { &port } else { "-1" },
+        ]),
     }
     eventually(TIMEOUT, "the port is free", || Process::try_start(program, &args))
 }
