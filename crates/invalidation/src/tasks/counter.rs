@@ -28,6 +28,7 @@ const STUCK_AFTER: Duration = Duration::from_millis(500);
 const SAVE_EVERY: Duration = Duration::from_secs(2);
 /// A slow disk rests for this many times the duration of a save, because pending deletes wait for the same thread.
 const DISK_REST_FACTOR: u32 = 20;
+const DISK_REST_MAX: Duration = Duration::from_secs(10);
 
 /// A connection, and the process at its other end.
 struct Link {
@@ -122,7 +123,7 @@ impl Ledger {
         loop {
             let began = clock::now();
             self.save_counters(file, disk).await;
-            sleep(SAVE_EVERY.max((clock::now() - began) * DISK_REST_FACTOR)).await;
+            sleep(((clock::now() - began) * DISK_REST_FACTOR).clamp(SAVE_EVERY, DISK_REST_MAX)).await;
         }
     }
 
