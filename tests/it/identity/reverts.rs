@@ -21,7 +21,14 @@ const COUNTER: &str = "hearth.notices.counter.00000000";
 fn server(program: Program, address: Option<SocketAddr>, directory: &Path) -> Process {
     let port = address.map_or(0, |address| address.port()).to_string();
     let file = directory.join("items");
-    let mut args = vec!["-l", "127.0.0.1", "-t", "1", "-e", file.to_str().unwrap()];
+    let mut args = vec![
+        "-l",
+        "127.0.0.1",
+        "-t",
+        "1",
+        "-e",
+        file.to_str().expect("the path is text"),
+    ];
     match program {
         Program::CacheNode => args.extend(["-m", "8", "-p", &port]),
         _ => args.extend([
@@ -50,7 +57,7 @@ fn router(server: SocketAddr, state: &Path, more: &[&str]) -> Process {
         "--sharded",
         &format!("a={server}"),
         "--state",
-        state.to_str().unwrap(),
+        state.to_str().expect("the path is text"),
     ];
     Process::start(Program::Router, &[&args, more].concat())
 }
@@ -73,8 +80,8 @@ fn await_counts(state: &Path) {
 }
 
 fn copy(from: &Path, to: &Path) {
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
+        fs::copy(entry.path(), to.join(entry.file_name())).expect("a copy");
     }
 }
 
