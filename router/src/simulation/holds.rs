@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use host::simulation::Link;
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, ServerKind};
@@ -101,6 +101,78 @@ async fn meet(hold: Hold, world: Rc<World>) {
         "{} lines in {took:?}",
         reply.len()
     );
+}
+
+/// Starts clients that each send `rounds` times `depth` sets of `len_bytes` at once. Returns how many were stored.
+async fn start_writers(world: &World, (rounds, depth): (usize, usize), len_bytes: usize) -> JoinSet<usize> {
+    let mut writers = JoinSet::new();
+    for writer in 0..200 {
+        let mut talk = Talk::with(world, 0).await;
+        let value = "x".repeat(len_bytes);
+        let sets = each(depth, |key| {
+            format!("set k{writer}:{key} 0 0 {len_bytes}~{value}~")
+        });
+        writers.spawn_local(async move {
+            let mut stored = 0;
+            for _ in 0..rounds {
+                let replies = talk.ask(&sets, depth).await.0;
+                stored += replies.iter().filter(|reply| *reply == "STORED").count();
+            }
+            stored
+        });
+    }
+    writers
+}
+
+fn little_memory(options: &mut Options) {
+    options.client_memory = 4 << 20;
+    options.max_item_size = 64 << 10;
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn short_writes_wait_for_memory_while_a_replica_stalls() {
+    for (depth, len_bytes) in [(10, 1), (5, 800), (1, 4000)] {
+        in_edited_cluster(None, (cluster(1, 2), little_memory), async move |world| {
+            (0..3).for_each(|server| set_links(&world, server, Link::Holds));
+            let writers = start_writers(&world, (1, depth), len_bytes).await;
+            sleep(5 * MOMENT).await;
+            let registry = &world.running(0).unwrap().shared.registry;
+            let tasks = usize::try_from(registry.sum(|worker| worker.suspended_requests.get())).unwrap();
+            let taken_bytes = tasks * (4096 + 4 * len_bytes);
+            assert!(
+                tasks > 0 && taken_bytes < 2 << 20,
+                "{tasks} writes of {len_bytes} bytes"
+            );
+            (0..3).for_each(|server| set_links(&world, server, Link::Open));
+            assert_eq!(writers.join_all().await, [depth; 200]);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn neither_short_nor_long_writes_starve_the_others() {
+    in_edited_cluster(None, (cluster(1, 2), little_memory), async |world| {
+        let long = format!("set long 0 0 60000~{}~", "x".repeat(60_000));
+        (0..3).for_each(|server| set_links(&world, server, Link::Slow(MOMENT)));
+        let mut writers = start_writers(&world, (10, 5), 1).await;
+        sleep(5 * MOMENT).await;
+        let mut talk = Talk::with(&world, 0).await;
+        assert_eq!(talk.ask(&long, 1).await.0, ["STORED"]);
+        assert!(writers.try_join_next().is_none(), "the long write was last");
+        assert_eq!(writers.join_all().await, [50; 200]);
+
+        // These stop in their values, and keep their reservations or wait for one.
+        let mut stalled = Vec::new();
+        for _ in 0..10 {
+            stalled.push(Talk::with(&world, 0).await);
+            stalled.last_mut().unwrap().ask(&long[..100], 0).await;
+        }
+        sleep(MOMENT).await;
+        let (reply, took) = talk.ask("set short 0 0 1~x~", 1).await;
+        assert!(reply == ["STORED"] && took < SECOND, "{reply:?} after {took:?}");
+    });
 }
 
 fn panic_of(hold: Hold, without: Option<Step>) -> Option<String> {

@@ -85,7 +85,10 @@ impl Core {
             Hold::Unsaved => {
                 (self.ack_queue).awaits(|waiter| matches!(waiter, Waiter::Unsaved(of) if of == id))
             }
-            Hold::Memory => sessions.uploads.is_waiting(id) && is_memory_checked,
+            Hold::Memory => {
+                (sessions.uploads.is_waiting(id) || self.client_memory.writes.line.contains(&id))
+                    && is_memory_checked
+            }
             Hold::Server => self.backpressure.clients.iter().any(|(held, _)| *held == id),
             // `audit_flow` checks that a paused client is resumed.
             Hold::Portion => client.has_rest() && client.flow.is_paused(),

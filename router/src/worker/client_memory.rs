@@ -1,7 +1,7 @@
 //! Keeps a worker's clients within its part of `--client-memory`:
 //!
 //! 1. Long requests wait for their [share](super::sessions::allowance) of it. A write that takes several steps, as one to
-//!    replicas does, keeps its share until its reply.
+//!    replicas does, is [booked](super::sessions::write_memory) until its reply, so short ones can wait too.
 //! 2. Values for which there is no room are [dropped](super::sessions::dropped), and requested again later.
 //! 3. Clients that have stalled are closed if others wait for their memory.
 //! 4. At the limit, the largest users are closed. A worker may exceed its part while all workers together use less
@@ -15,13 +15,18 @@ use tracing::warn;
 
 use super::core::{Core, nearer};
 use super::sessions::Client;
+use super::sessions::flow::Hold;
 use super::sessions::reservations::{Reservation, Room};
+use super::sessions::write_memory::{Booked, Length};
 use crate::wire::ids::ClientId;
+use crate::wire::request::OwnedRequest;
 
 /// A request of this size needs a reservation if it arrives in parts.
 const LONG_REQUEST_BYTES: usize = 32 << 10;
 /// The free space behind a long request, so that the read of its end shows whether the socket is empty.
 const SLACK_BYTES: usize = 4 << 10;
+/// A request that lacks so many bytes is a write, because no other one announces as many.
+const VALUE_MIN_BYTES: usize = 512;
 /// A write to replicas holds its value so many times: as the request and as the replicas' copy of it, and in the send
 /// buffers of two servers.
 const REPLICATED_WRITE_COPIES: usize = 4;
@@ -41,29 +46,82 @@ impl Core {
 
     /// The memory of the requests that have left their clients' buffers.
     fn dispatched_bytes(&self) -> usize {
-        self.backpressure.waiting_bytes + self.with_copies(self.client_memory.task_bytes)
+        let allowance = self.sessions.meter.allowance();
+        self.backpressure.waiting_bytes + self.client_memory.writes.shared_bytes(allowance)
     }
 
-    fn with_copies(&self, request_bytes: usize) -> usize {
+    fn copies_of_a_write(&self) -> usize {
         if self.config.replicated.is_empty() {
-            request_bytes
+            1
         } else {
-            request_bytes * REPLICATED_WRITE_COPIES
+            REPLICATED_WRITE_COPIES
         }
     }
 
-    /// What a write of `len_bytes` adds to `task_bytes` while it runs as a task. One that is too short to wait for memory
-    /// adds nothing, because a stream of them would keep the long ones waiting for ever.
-    pub(super) fn task_bytes_of(&self, len_bytes: usize) -> usize {
-        let can_wait = len_bytes >= self.sessions.meter.allowance().short_read_bytes() + SLACK_BYTES;
-        if can_wait { len_bytes } else { 0 }
+    /// Books a client's request that runs as a task, unless it is a get, which has no value yet.
+    pub(super) fn book_task(&mut self, id: ClientId, request: &OwnedRequest) -> Booked {
+        if request.op.is_get() {
+            return Booked::default();
+        }
+        let len_bytes = request.wire.len();
+        let client = self.sessions.clients.get(id);
+        let is_upload = client.is_some_and(|client| client.upload() != Reservation::None);
+        let length = if is_upload || len_bytes >= LONG_REQUEST_BYTES {
+            Length::Long
+        } else {
+            Length::Short
+        };
+        let copies_bytes = len_bytes * self.copies_of_a_write();
+        self.client_memory.writes.book(copies_bytes, length)
     }
 
     /// Whether a further request would have to wait for memory. Clients are then read in small steps.
     #[inline]
     pub(super) fn lacks_room_for_requests(&self) -> bool {
         self.sessions.uploads.has_waiting()
-            || self.client_memory.task_bytes > 0 && self.room_for_requests().is_none()
+            || !self.client_memory.writes.is_empty() && self.room_for_requests().is_none()
+    }
+
+    #[inline]
+    fn has_room_for_short_write(&self) -> bool {
+        (self.client_memory.writes).has_own_room(self.sessions.meter.allowance())
+            || !self.lacks_room_for_requests()
+    }
+
+    /// Whether a write that has arrived as a whole may have to [wait](Self::write_awaits_memory).
+    #[inline]
+    pub(super) fn may_writes_await_memory(&self) -> bool {
+        !self.client_memory.writes.line.is_empty() || !self.has_room_for_short_write()
+    }
+
+    /// Holds a client, and returns true, if there is no memory for the write at `offset` of its input.
+    #[cold]
+    pub(super) fn write_awaits_memory(&mut self, id: ClientId, offset: usize) -> bool {
+        if self.client_memory.writes.admitted == Some(id) && self.has_room_for_short_write() {
+            return false;
+        }
+        let Some(client) = self.sessions.clients.get_mut(id) else {
+            return false;
+        };
+        if offset == 0 && client.upload() != Reservation::None {
+            return false;
+        }
+        client.flow.hold(Hold::Memory);
+        self.client_memory.writes.line.push_back(id);
+        true
+    }
+
+    fn admit_short_writes(&mut self) {
+        while self.has_room_for_short_write()
+            && let Some(id) = self.client_memory.writes.line.pop_front()
+        {
+            if let Some(client) = self.sessions.clients.get_mut(id) {
+                client.flow.release(Hold::Memory);
+                self.client_memory.writes.admitted = Some(id);
+                self.go_on_reading(id);
+                self.client_memory.writes.admitted = None;
+            }
+        }
     }
 
     pub(super) fn room_for_dropped(&self) -> Room {
@@ -76,14 +134,15 @@ impl Core {
     pub(super) fn await_rest(&mut self, id: ClientId, received: &[u8], additional: usize) {
         let room = self.room_for_requests();
         let is_short = self.lacks_room_for_requests();
-        let copies = self.with_copies(1);
+        // A client that waits before the rest of its value is read holds less.
+        let is_value =
+            additional >= SLACK_BYTES || additional >= VALUE_MIN_BYTES && !self.has_room_for_short_write();
+        let copies = self.copies_of_a_write();
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
         };
         let whole_bytes = client.input.len() + received.len() + additional;
-        if client.upload() == Reservation::None
-            && (whole_bytes >= LONG_REQUEST_BYTES || is_short)
-            && additional >= SLACK_BYTES
+        if client.upload() == Reservation::None && (whole_bytes >= LONG_REQUEST_BYTES || is_short) && is_value
         {
             client.set_upload(
                 self.sessions
@@ -125,7 +184,9 @@ impl Core {
 
     #[inline]
     fn is_memory_awaited(&self) -> bool {
-        self.sessions.uploads.has_waiting() || self.sessions.downloads.has_waiting()
+        self.sessions.uploads.has_waiting()
+            || self.sessions.downloads.has_waiting()
+            || !self.client_memory.writes.line.is_empty()
     }
 
     #[cold]
@@ -149,6 +210,7 @@ impl Core {
                 None => self.sessions.uploads.end(upload),
             }
         }
+        self.admit_short_writes();
         while let Some((id, reservation)) = self.sessions.downloads.next(self.room_for_dropped()) {
             self.download(id, reservation);
         }
@@ -297,7 +359,7 @@ fn copy_of(bytes: &[u8], capacity: usize) -> BytesMut {
 /// is not the client's fault.
 fn greed(client: &Client, now: Micros) -> u128 {
     let is_queued = client.out.is_empty()
-        && [client.upload(), client.dropped.reservation].contains(&Reservation::Waiting);
+        && (client.flow.is_held_by(Hold::Memory) || client.dropped.reservation == Reservation::Waiting);
     let since = if is_queued { None } else { client.memory.since() };
     let held_us = since.map_or(0, |since| now.0.saturating_sub(since.0));
     client.memory.all_bytes() as u128 * u128::from(held_us + 1)

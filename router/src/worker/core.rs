@@ -43,6 +43,7 @@ use crate::worker::sessions::meter::Meter;
 use crate::worker::sessions::multiget_keys::{Batch, Expected};
 use crate::worker::sessions::samples::Tally;
 use crate::worker::sessions::session::Wait;
+use crate::worker::sessions::write_memory::{Booked, WriteMemory};
 
 /// A worker that has not run for this long was idle or paused.
 pub(super) const GAP_MIN_MICROS: u64 = 50_000;
@@ -53,8 +54,7 @@ pub(super) struct ClientMemory {
     /// When to look for stalled clients. It is set while clients wait for memory.
     pub(super) check_at: Option<Micros>,
     pub(super) reported_at: Option<Micros>,
-    /// The size of the long writes that run as tasks.
-    pub(super) task_bytes: usize,
+    pub(super) writes: WriteMemory,
 }
 
 /// The servers for which requests wait, and the clients that are paused for one.
@@ -117,7 +117,7 @@ pub(crate) struct Core {
     pub(super) own_writes: OwnWrites,
     pub(super) held_inputs: HeldInputs,
     /// The client, key and size of each write that runs as a task, by task index.
-    pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize)>,
+    pub(crate) writers: ahash::AHashMap<u32, (ClientId, Bytes, usize, Booked)>,
     pub(super) batch_delay: BatchDelay,
     /// The server connections that have unsent requests.
     pub(super) dirty_servers: Vec<ServerId>,

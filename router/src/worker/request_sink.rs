@@ -298,9 +298,11 @@ impl RequestSink for Core {
         if let Some(client) = client.and_then(|client| self.sessions.clients.get_mut(client)) {
             let key = self.calls.original_key(to).unwrap_or(&request.key);
             client.writes.begin(key, request.wire.len());
+            let client = client.id;
+            let key = key.clone();
+            let booked = self.book_task(client, request);
             self.writers
-                .insert(id.index(), (client.id, key.clone(), request.wire.len()));
-            self.client_memory.task_bytes += self.task_bytes_of(request.wire.len());
+                .insert(id.index(), (client, key, request.wire.len(), booked));
         }
     }
 
@@ -346,10 +348,10 @@ impl RequestSink for Core {
         if self.cleaner.take_if(|cleaner| *cleaner == id).is_some() && self.clean_up.goes_on() {
             self.begin_clean_up();
         }
-        let Some((client, key, len_bytes)) = self.writers.remove(&id.index()) else {
+        let Some((client, key, len_bytes, booked)) = self.writers.remove(&id.index()) else {
             return;
         };
-        self.client_memory.task_bytes -= self.task_bytes_of(len_bytes);
+        self.client_memory.writes.release(booked);
         if (self.sessions.clients.get_mut(client)).is_some_and(|client| client.end_write(&key, len_bytes)) {
             self.sessions.mark(client);
         }

@@ -63,6 +63,13 @@ impl Core {
                 if !self.writers.is_empty() && self.overtakes(id, &request.command) {
                     break ReadOutcome::Paused { used };
                 }
+                if self.may_writes_await_memory()
+                    && request.command.key().is_some()
+                    && !matches!(request.command, Command::Get { .. })
+                    && self.write_awaits_memory(id, used)
+                {
+                    break ReadOutcome::Paused { used };
+                }
                 if self.shared.invalidations.has_keys_to_clear()
                     && let Some(key) = request.command.key()
                 {

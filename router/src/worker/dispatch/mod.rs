@@ -84,6 +84,12 @@ impl Core {
                     if !self.writers.is_empty() && self.has_to_wait(id, request) {
                         return ReadOutcome::Paused { used };
                     }
+                    if self.may_writes_await_memory()
+                        && is_write(request)
+                        && self.write_awaits_memory(id, used)
+                    {
+                        return ReadOutcome::Paused { used };
+                    }
                     if self.shared.invalidations.has_keys_to_clear()
                         && self.request_awaits_clearing(id, request)
                     {
@@ -258,6 +264,11 @@ impl Core {
         let request = RequestRef::new(single, key, 0);
         walk::begin(self, &root, &request, ReplyTo::Discard, false);
     }
+}
+
+fn is_write(request: &Request<'_>) -> bool {
+    KeyRequest::of(request)
+        .is_some_and(|single| !matches!(single, KeyRequest::Get { .. } | KeyRequest::MetaGet(_)))
 }
 
 /// Notes what the router must know of a request that is not a plain get, if it has to request a value again.

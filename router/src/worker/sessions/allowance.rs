@@ -6,7 +6,7 @@
 //! | an eighth | values that were [dropped](super::dropped) and are requested again |
 //! | an eighth | long requests |
 //! | an eighth | either of these two, whichever needs it first |
-//! | an eighth | what cannot wait: short replies, and the first bytes of the requests that wait for memory |
+//! | an eighth | short replies, the first bytes of the requests that wait for memory, and [short writes](super::write_memory) |
 
 use super::reservations::Room;
 
@@ -52,6 +52,12 @@ impl Allowance {
     /// The size of a read while long requests wait for memory. A client that must wait too keeps that much.
     pub(crate) fn short_read_bytes(&self) -> usize {
         (self.limit_bytes / 8 / WAITING_CLIENTS).clamp(SHORT_READ_BYTES.0, SHORT_READ_BYTES.1)
+    }
+
+    /// What short writes may take, however many long ones wait.
+    #[inline]
+    pub(super) const fn short_writes_bytes(&self) -> usize {
+        self.limit_bytes / 16
     }
 
     /// How many more bytes a client may get that holds `held_bytes`. The last value may exceed that. Sizes vary, so a

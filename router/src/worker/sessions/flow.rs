@@ -5,7 +5,7 @@
 //! | `Write` | the next request names a key that an earlier write, a task, still has | the end of that task |
 //! | `AllWrites` | the next request is a flush, or the client has too many such tasks | the end of the last one |
 //! | `Clearing` | a delete by prefix covers a key of the next request. Once for each server | the ledger's ack |
-//! | `Memory` | there is no room for a long request | room among the uploads |
+//! | `Memory` | there is no room for a long request, or for a write | room among the uploads, or the end of other writes |
 //! | `Server` | the client fills the queue of a server | `relieve_queues`, in each iteration |
 //! | `Portion` | a multiget has keys left | the next portion, or a failure |
 //! | `Relay` | a reply is streamed | the end of the stream |

@@ -20,6 +20,7 @@ pub(crate) mod reservations;
 pub(crate) mod samples;
 pub(crate) mod session;
 mod tap;
+pub(crate) mod write_memory;
 pub(crate) mod writes;
 
 use std::sync::Arc;
