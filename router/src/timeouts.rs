@@ -9,7 +9,8 @@ pub(crate) const SHORT_DEFAULT: Duration = Duration::from_secs(1);
 pub(crate) const STALL_TIMEOUTS: u32 = 2;
 /// The default timeout of any other server. Failing sooner would only cost items, because no other server can answer.
 pub(crate) const LONG_DEFAULT: Duration = Duration::from_secs(2);
-/// After this many timeouts, a request fails also if its server keeps sending.
+/// Requests fail if their server keeps sending for this many timeouts without completing a reply. A write waits as long in
+/// the queue of a server that answers.
 pub(crate) const SENDING_TIMEOUTS: u32 = 10;
 /// A router that stops waits for the late reply to an `add` until that request is this many timeouts old.
 pub(crate) const LATE_ADD_TIMEOUTS: u32 = 2;

@@ -143,6 +143,45 @@ fn a_server_with_too_many_requests_is_named_with_the_latency_that_clients_feel()
     });
 }
 
+fn router_before_a_slow_server() -> (Process, Process) {
+    let node = Process::start(Program::CacheNode, &["-t", "1"]);
+    let servers = format!("busy={}", slow_way(node.addr()));
+    let args = ["-t", "1", "--sharded", &servers];
+    let router = Process::start(Program::Router, &[&DEFAULT_TIMEOUTS[..], &args].concat());
+    Client::connect(router.addr()).set("page", "x");
+    (node, router)
+}
+
+fn start_gets(router: &Process, count: usize) -> Vec<Client> {
+    let start = |_| {
+        let mut client = Client::try_connect(router.addr(), TIMEOUT).expect("a connection");
+        client.send("get page\r\n");
+        client
+    };
+    (0..count).map(start).collect()
+}
+
+#[test]
+#[ignore = "slow"]
+fn gets_wait_beyond_the_timeout_unless_their_clients_leave() {
+    const HIT: &str = "VALUE page 0 1\r\nx\r\nEND\r\n";
+    let (node, router) = router_before_a_slow_server();
+    // The window shrinks when it has seen slow replies.
+    let mut first = start_gets(&router, 100);
+    first[30].expect(HIT);
+    let mut staying = start_gets(&router, 50);
+    let leaving = start_gets(&router, 300);
+    staying[0].expect(HIT);
+    drop(leaving);
+    first.remove(30);
+    for client in first.iter_mut().chain(&mut staying[1..]) {
+        client.expect(HIT);
+    }
+    start_gets(&router, 1)[0].expect(HIT);
+    let hits = Client::connect(node.addr()).stat("get_hits");
+    assert!(hits < 300, "the server has answered {hits} gets");
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_stall_during_a_bulk_load_of_many_threads_empties_no_server() {

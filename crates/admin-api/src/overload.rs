@@ -23,7 +23,7 @@ pub struct Recent {
     pub refused_clients: u64,
     /// The clients that were closed because they used too much memory.
     pub closed_clients: u64,
-    /// The servers at which requests have failed.
+    /// The servers at which requests have failed or were late.
     pub servers: BTreeMap<String, AtServer>,
 }
 
@@ -35,7 +35,7 @@ pub struct AtServer {
     pub requests: u64,
     pub replies: u64,
     pub failed: u64,
-    /// The requests that had to wait in the router, and those that were never sent for lack of time.
+    /// The requests that had to wait in the router, and those that waited for over a timeout, or in vain.
     pub queued: u64,
     pub late: u64,
     /// The requests that failed at once, because the server was marked down.
@@ -150,7 +150,7 @@ impl Recent {
             code: "server_overloaded",
             title,
             what: format!(
-                "The server {name} or its link is overloaded: {} % of its requests wait in vain. It answers {} a second, with {} KiB.{others}",
+                "The server {name} or its link is overloaded: {} % of its requests wait too long. It answers {} a second, with {} KiB.{others}",
                 percent(worst.late, worst.requests),
                 worst.replies.div_ceil(SECONDS),
                 (worst.bytes / SECONDS).div_ceil(1024),

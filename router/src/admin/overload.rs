@@ -26,7 +26,7 @@ fn reading(registry: &Registry) -> Recent {
             replies: sum(ServerCounters::replied),
             failed: sum(|counters| counters.errors.total()),
             queued: sum(|counters| counters.queued.get()),
-            late: sum(|counters| counters.errors.get(UpstreamError::Late)),
+            late: sum(ServerCounters::delayed),
             while_down: sum(|counters| counters.errors.get(UpstreamError::Tko)),
             outages: connections
                 .iter()
@@ -94,7 +94,7 @@ impl Readings {
             subtract(&mut server.while_down, old.while_down);
             subtract(&mut server.outages, old.outages);
             subtract(&mut server.bytes, old.bytes);
-            server.failed > 0
+            server.failed > 0 || server.late > 0
         });
         now
     }

@@ -259,6 +259,8 @@ pub(crate) struct ServerCounters {
     pub more_errors: ByError,
     /// Requests that had to wait for room in the window.
     pub queued: Counter,
+    /// Those of them that were sent after more than a timeout.
+    pub sent_late: Counter,
     pub bytes_read: Counter,
     pub bytes_written: Counter,
     pub tkos: Counter,
@@ -281,6 +283,11 @@ pub(crate) struct ServerCounters {
 }
 
 impl ServerCounters {
+    /// The requests that have waited in the router for over a timeout, or have failed there for lack of time.
+    pub(crate) fn delayed(&self) -> u64 {
+        self.sent_late.get() + self.errors.get(UpstreamError::Late)
+    }
+
     /// Notes for the reasons of misses that the server has answered a store with `error`.
     #[cold]
     pub(crate) fn note_refusal(&self, key: &[u8], error: &[u8]) {

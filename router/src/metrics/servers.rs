@@ -53,6 +53,8 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
             "Requests that wait for a reply of the server";
         counter "router_upstream_queued_total" by "server" = servers.sum(|c| c.counters.queued.get()),
             "Requests that had to wait in the router, because the server had enough to do";
+        counter "router_upstream_delayed_total" by "server" = servers.sum(|c| c.counters.delayed()),
+            "Requests that have waited in the router for over a timeout, or in vain";
         counter "router_upstream_read_bytes_total" by "server" = servers.sum(|c| c.counters.bytes_read.get()),
             "Bytes received from a server";
         counter "router_upstream_tko_total" by "server" = servers.sum(|c| c.counters.tkos.get()),

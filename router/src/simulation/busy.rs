@@ -1,5 +1,6 @@
 //! Slow servers, pauses and large values cost clients time, and no hits.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use host::Rule;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 use super::capacity::{Limit, PAGE};
 use super::faults::Faults;
 use super::operator::Operator;
-use super::plan::{Cluster, Plan, Process, Way};
+use super::plan::{Cluster, Extra, Plan, Process, Way};
 use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
 use super::talk::Talk;
 use super::world::World;
@@ -191,6 +192,143 @@ fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send()
             .map(|server| server.capacity.pages.get())
             .sum();
         assert!(hits > 800 && hits as u64 > sent * 3 / 4, "{hits} hits of {sent}");
+    });
+}
+
+/// Lets `count` clients send a request each within two seconds. Returns the lines of their replies, and the longest wait.
+async fn crowd(
+    world: &Rc<World>,
+    count: usize,
+    request: impl Fn(usize) -> String,
+) -> (Vec<String>, Duration) {
+    let mut clients = JoinSet::new();
+    for number in 0..count {
+        let mut talk = Talk::with(world, 0).await;
+        let request = request(number);
+        clients.spawn_local(async move {
+            talk.ask(&request, 0).await;
+            // Some clients close their sending side, and still read.
+            if number % 5 == 0 {
+                talk.shut_down().await;
+            }
+            talk.ask("", 1).await
+        });
+        sleep(2 * SECOND / u32::try_from(count).unwrap()).await;
+    }
+    let (lines, waits): (Vec<_>, Vec<_>) = clients.join_all().await.into_iter().unzip();
+    (lines.concat(), waits.into_iter().max().unwrap())
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn reads_of_each_kind_wait_for_many_timeouts_and_hit() {
+    let failover = Cluster {
+        extra: Extra::Failover,
+        ..cluster(1, 1)
+    };
+    for cluster in [cluster(1, 1), cluster(2, 2), failover] {
+        for (verb, keys, flags) in [("get", 1, ""), ("gets", 1, ""), ("get", 10, ""), ("mg", 1, " s")] {
+            in_cluster(cluster, async move |world| {
+                store_pages(&world, 90, 10_000).await;
+                throttle(&world);
+                let request = |number: usize| match verb {
+                    // Values fill the links, and these requests wait behind them.
+                    "mg" if !number.is_multiple_of(4) => format!("get {PAGE}{}~", number % 90),
+                    _ => {
+                        let keys = (0..keys).map(|key| format!(" {PAGE}{}", (number + key) % 90));
+                        format!("{verb}{}{flags}~", String::from_iter(keys))
+                    }
+                };
+                let (lines, longest) = crowd(&world, 1500 / keys, request).await;
+                let is_hit = |line: &&String| line.starts_with("VALUE") || line.starts_with("HD");
+                let hits = lines.iter().filter(is_hit).count();
+                assert!(
+                    hits == 1500 && longest > 30 * SECOND,
+                    "{verb} of {keys}: {hits} hits within {longest:?}, {cluster:?}"
+                );
+            });
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn sessions_that_are_saved_during_a_spike_stay() {
+    for cluster in [cluster(1, 1), cluster(2, 2)] {
+        in_cluster(cluster, async move |world| {
+            store_pages(&world, 90, 10_000).await;
+            let mut users = JoinSet::new();
+            for user in 0..20 {
+                let mut talk = Talk::with(&world, user % cluster.routers).await;
+                let visit = format!("get user:{user}~");
+                let save = format!("set user:{user} 0 0 2~in~");
+                talk.ask(&save, 1).await;
+                users.spawn_local(async move {
+                    for _ in 0..10 {
+                        sleep(SECOND / 4).await;
+                        assert_eq!(talk.ask(&visit, 1).await.0.len(), 3, "{visit} {cluster:?}");
+                        assert_eq!(talk.ask(&save, 1).await.0, ["STORED"], "{cluster:?}");
+                    }
+                });
+            }
+            throttle(&world);
+            crowd(&world, 400, |number| format!("get {PAGE}{}~", number % 90)).await;
+            users.join_all().await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn gets_of_clients_that_leave_are_dropped_and_a_client_that_stays_is_served() {
+    for (replicas, keys, pause_ms) in [(1, 1, 4), (2, 1, 4), (1, 40, 50), (2, 40, 50)] {
+        in_cluster(cluster(1, replicas), async move |world| {
+            let mut talk = store_pages(&world, 90, 2000).await;
+            throttle(&world);
+            let leaving = Rc::clone(&world);
+            let spike = spawn_local(async move {
+                for number in 0..8000 / pause_ms {
+                    let mut talk = Talk::with(&leaving, 0).await;
+                    let keys = (0..keys).map(|key| format!(" {PAGE}{}", (number + key) % 90));
+                    let get = format!("get{}~", String::from_iter(keys));
+                    spawn_local(async move { tokio::time::timeout(SECOND / 2, talk.ask(&get, 1)).await });
+                    sleep(Duration::from_millis(pause_ms)).await;
+                }
+            });
+            sleep(5 * SECOND).await;
+            while !spike.is_finished() {
+                let (reply, took) = talk.ask(&format!("get {PAGE}0~"), 1).await;
+                assert!(
+                    reply.len() == 3 && took < 3 * SECOND,
+                    "{replicas}, {keys}: {} lines in {took:?}",
+                    reply.len()
+                );
+            }
+            sleep(SECOND).await;
+            let (reply, took) = talk
+                .ask(&format!("get {PAGE}0 {PAGE}1 {PAGE}2 {PAGE}3~"), 1)
+                .await;
+            assert!(
+                reply.len() == 9 && took < SECOND / 5,
+                "{replicas}, {keys}: {took:?} after the spike"
+            );
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn waiting_gets_fail_one_timeout_after_their_server_has_become_silent() {
+    in_cluster(cluster(1, 1), async |world| {
+        store_pages(&world, 90, 10_000).await;
+        throttle(&world);
+        let silent = Rc::clone(&world);
+        spawn_local(async move {
+            sleep(4 * SECOND).await;
+            (0..3).for_each(|server| set_links(&silent, server, Link::Holds));
+        });
+        let (_, longest) = crowd(&world, 600, |number| format!("get {PAGE}{}~", number % 90)).await;
+        assert!(longest < 5 * SECOND + SECOND / 5, "{longest:?}");
     });
 }
 

@@ -12,8 +12,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::time::timeout;
 
 use super::history::{Moment, value};
-use super::plan::Extra;
+use super::plan::{Extra, FaultProfile};
 use super::router::PORT;
+use super::spike::BACKLOG_MAX;
 use super::world::{Broken, World};
 
 /// A running router answers every request within this time. With replicas or several pools it may take twice as
@@ -89,6 +90,10 @@ impl Client {
             let mut answer = timeout(ANSWER_MAX, &mut exchange).await;
             if answer.is_err() && (was_changing || is_changing()) {
                 answer = timeout(FENCE_MAX, &mut exchange).await;
+            }
+            // A request waits for as long as its server works off a backlog.
+            if answer.is_err() && world.cluster.profile == FaultProfile::Spike {
+                answer = timeout(BACKLOG_MAX, &mut exchange).await;
             }
             let has_steps = world.cluster.extra == Extra::Failover || world.cluster.layout.is_some();
             match answer.is_err() && (has_steps || had_replicas || has_copies()) {

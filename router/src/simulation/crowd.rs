@@ -18,12 +18,12 @@ use super::world::{Broken, World};
 const PAGES: usize = 240;
 /// One get in four is for one of the first so many pages, if the clients store.
 const POPULAR_PAGES: usize = 12;
-/// The time between a miss and its store.
-const DATABASE: Duration = Duration::from_millis(5);
+/// The time between a miss and its store. It exceeds the jitter of the network, as in a real one.
+const DATABASE: Duration = Duration::from_millis(15);
 /// How often a client overwrites or deletes a page, if the clients wait for their stores.
 const EDIT_EVERY: Duration = Duration::from_millis(200);
 const VERSION_DIGITS: usize = 8;
-/// Most gets are shed during a spike, so a client tries several times.
+/// Most gets time out during a spike, so a client tries several times.
 const READS_BEFORE_APPEND: usize = 3;
 
 /// One get of a page.
@@ -31,6 +31,7 @@ pub(super) struct Get {
     pub sent: Duration,
     pub answered: Duration,
     pub is_hit: bool,
+    pub has_timed_out: bool,
     /// Whether an edit may have removed the page.
     pub may_miss: bool,
 }
@@ -73,6 +74,8 @@ impl Page {
 pub(super) struct Crowd {
     world: Rc<World>,
     stores: Option<Stores>,
+    /// After this time, a client closes its connection, and takes its get for a miss.
+    timeout: Duration,
     page_bytes: usize,
     pages: Vec<Page>,
     /// Each with the number of its router.
@@ -82,10 +85,16 @@ pub(super) struct Crowd {
 
 impl Crowd {
     /// Clients that only read, unless `stores` says how they store a page after its miss.
-    pub(super) fn new(world: &Rc<World>, stores: Option<Stores>, page_bytes: usize) -> Rc<Self> {
+    pub(super) fn new(
+        world: &Rc<World>,
+        stores: Option<Stores>,
+        timeout: Duration,
+        page_bytes: usize,
+    ) -> Rc<Self> {
         Rc::new(Self {
             world: Rc::clone(world),
             stores,
+            timeout,
             page_bytes,
             pages: (0..PAGES).map(|_| Page::default()).collect(),
             idle: RefCell::default(),
@@ -115,13 +124,19 @@ impl Crowd {
         }
     }
 
+    /// The lines of the reply, or none after a timeout.
+    async fn get(&self, (router, talk): (usize, &mut Talk), number: usize) -> Vec<String> {
+        let get = format!("get {PAGE}{number}~");
+        talk.ask_within(self.timeout, &get, (&self.world, router)).await
+    }
+
     async fn read(self: Rc<Self>, number: usize) {
         let page = &self.pages[number];
         let sent = elapsed();
         let oldest = page.oldest.get();
         let was_gone = page.may_be_gone.get() || page.may_seem_old();
         let (router, mut talk) = self.connect(number).await;
-        let reply = talk.ask(&format!("get {PAGE}{number}~"), 1).await.0;
+        let reply = self.get((router, &mut talk), number).await;
         let version = reply
             .get(1)
             .map(|value| value[..VERSION_DIGITS].parse::<u32>().unwrap());
@@ -129,6 +144,7 @@ impl Crowd {
             sent,
             answered: elapsed(),
             is_hit: version.is_some(),
+            has_timed_out: reply.is_empty(),
             may_miss: was_gone || page.may_be_gone.get() || page.may_seem_old(),
         });
         if let Some(version) = version.filter(|version| *version < oldest) {
@@ -165,7 +181,7 @@ impl Crowd {
             _ => self.set(number, ""),
         };
         let (router, mut talk) = self.connect(number).await;
-        talk.ask(&format!("get {PAGE}{number}~"), 1).await;
+        self.get((router, &mut talk), number).await;
         let reply = talk.ask(&edit, 1).await.0;
         if !reply[0].contains("ERROR") {
             page.oldest.set(page.version.get());
@@ -174,7 +190,7 @@ impl Crowd {
         // The client ignores the error, finds the stale page, and appends to it. That makes the page no newer.
         if reply[0].contains("ERROR") {
             for _ in 0..READS_BEFORE_APPEND {
-                if talk.ask(&format!("get {PAGE}{number}~"), 1).await.0.len() > 1 {
+                if self.get((router, &mut talk), number).await.len() > 1 {
                     talk.ask(&format!("append {PAGE}{number} 0 0 1~+~"), 1).await;
                     break;
                 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use host::simulation::{Dice, Link};
 use tokio::task::{JoinSet, spawn_local};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::capacity::{Limit, PAGE};
 use super::faults::Faults;
@@ -22,6 +22,8 @@ const READ: Range<usize> = 0..60;
 const WRITTEN: Range<usize> = 60..120;
 /// Each server answers 100 gets a second.
 const FEW_REQUESTS: Limit = Limit::Processor(Duration::from_millis(10));
+/// The clients give up on a get after this time.
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn store(verb: &str, page: usize, value: &str) -> String {
     format!("{verb} {PAGE}{page} 0 0 {}~{value}~", value.len())
@@ -52,7 +54,8 @@ impl Overload {
         spawn_local(async move {
             for page in READ.cycle().take_while(|_| lasts.get()) {
                 let mut talk = Talk::with(&world, 0).await;
-                spawn_local(async move { talk.ask(&format!("get {PAGE}{page}~"), 1).await });
+                let get = format!("get {PAGE}{page}~");
+                spawn_local(async move { timeout(CLIENT_TIMEOUT, talk.ask(&get, 1)).await });
                 sleep(MS).await;
             }
         });
@@ -67,14 +70,18 @@ impl Overload {
             .for_each(|server| server.capacity.limit.set(limit));
     }
 
-    /// Reads each written page, and sends `then` on the same connection. Returns how many replies are errors.
+    /// Reads each written page, and sends `then` whether that has timed out or not. Returns how many replies are errors.
     async fn write(&self, then: impl Fn(usize) -> String) -> usize {
         let mut clients = JoinSet::new();
         for page in WRITTEN {
             let mut talk = Talk::with(&self.0, 0).await;
             let then = then(page);
+            let world = Rc::clone(&self.0);
             clients.spawn_local(async move {
-                talk.ask(&format!("get {PAGE}{page}~"), 1).await;
+                let get = format!("get {PAGE}{page}~");
+                talk.ask_within(CLIENT_TIMEOUT, &get, (&world, 0)).await;
+                // The application reads its database.
+                sleep(5 * MS).await;
                 let replies = then.matches('~').count() / 2 - then.matches("noreply").count();
                 talk.ask(&then, replies).await.0
             });
@@ -166,6 +173,30 @@ fn only_one_store_is_refused_and_the_next_one_is_not_cleaned_up() {
         drop(overload);
         sleep(3 * SECOND).await;
         assert_eq!(count(&world, "second").await, WRITTEN.len());
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn the_edit_of_a_client_that_has_read_again_is_not_refused() {
+    in_cluster(cluster(1, 1), async |world| {
+        fill(&world, "old").await;
+        let overload = Overload::begin(&world, FEW_REQUESTS).await;
+        let edit = |page| format!("get {PAGE}{page}~") + &store("set", page, "new");
+        let mut clients = JoinSet::new();
+        for page in WRITTEN {
+            let world = Rc::clone(&world);
+            clients.spawn_local(async move {
+                let mut talk = Talk::with(&world, 0).await;
+                talk.ask_within(100 * MS, &format!("get {PAGE}{page}~"), (&world, 0))
+                    .await;
+                talk.ask(&edit(page), 2).await.0
+            });
+        }
+        for replies in clients.join_all().await {
+            assert_eq!(replies[1..], ["old", "END", "STORED"]);
+        }
+        drop(overload);
     });
 }
 

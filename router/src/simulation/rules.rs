@@ -11,7 +11,7 @@ use super::plan::{Directory, Edit, Event, Extra, FaultProfile, Plan, Process, Re
 
 type CanMatter = fn(&Plan) -> bool;
 
-pub(super) const RULES: [(Rule, CanMatter); 45] = [
+pub(super) const RULES: [(Rule, CanMatter); 44] = [
     (Rule::ContentsAreChecked, |plan| {
         plan.cluster.server_kind == ServerKind::SavingNode && has(plan, restores_snapshot)
     }),
@@ -132,9 +132,6 @@ pub(super) const RULES: [(Rule, CanMatter); 45] = [
     }),
     (Rule::WindowsShrink, |plan| {
         plan.cluster.profile == FaultProfile::Spike
-    }),
-    (Rule::SecondTriesHaveABudget, |plan| {
-        plan.cluster.profile == FaultProfile::Spike && plan.cluster.has_copies()
     }),
     (Rule::RolesAreCleaned, |plan| {
         has(plan, lists) && routes_have(plan, "again")

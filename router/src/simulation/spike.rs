@@ -1,5 +1,5 @@
 //! The fault profile in which clients ask for more than the servers can do. The servers' work must reach the clients, and all
-//! must be well soon afterwards.
+//! must be well soon afterwards. Clients that wait get no miss.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,10 +21,16 @@ const USUAL_TENTHS: u32 = 5;
 const BEFORE: Duration = Duration::from_secs(1);
 const SPIKE: Duration = Duration::from_secs(4);
 const RECOVERY_MAX: Duration = Duration::from_secs(2);
+/// Clients give up after this time. In half of the smaller spikes they wait, so the servers have a backlog afterwards.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+const PATIENT_TIMES_MAX: u32 = 2;
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// An even spread of the pages would need half of this.
+pub(super) const BACKLOG_MAX: Duration = Duration::from_secs(16);
 const AFTER: Duration = Duration::from_secs(1);
 /// This long after the load has ended, no edited page is old.
 const CLEAN_UP_MAX: Duration = Duration::from_secs(2);
-/// In the spike, this share of the capacity reaches clients within twice the timeout, if they only read.
+/// In the spike, this share of the capacity reaches clients, if they only read.
 const DELIVERED_MIN: f64 = 0.85;
 /// Clients that store after a miss get this part of that.
 const STORING_PART: f64 = 0.8;
@@ -101,7 +107,14 @@ pub(super) async fn happen(
     mut dice: Dice,
 ) {
     let page_bytes = dice.pick(&[2000, 4000]);
-    let crowd = Crowd::new(world, stores, page_bytes);
+    let is_patient = times <= PATIENT_TIMES_MAX && dice.one_in(2);
+    let (timeout, recovery_max) = match is_patient {
+        true => (PATIENT_TIMEOUT, BACKLOG_MAX),
+        // The spike ends with the stores of the last clients that give up.
+        false if stores.is_some() => (CLIENT_TIMEOUT, CLIENT_TIMEOUT + RECOVERY_MAX),
+        false => (CLIENT_TIMEOUT, RECOVERY_MAX),
+    };
+    let crowd = Crowd::new(world, stores, timeout, page_bytes);
     let is_stored = crowd.fill().await;
     let page_time = Duration::from_secs(1) / PAGES_A_SECOND;
     // The other clients and the routers themselves use the link too.
@@ -122,14 +135,14 @@ pub(super) async fn happen(
     crowd.offer(pause(USUAL_TENTHS), BEFORE, clients, dice).await;
     let spike = crowd.offer(pause(10 * times), SPIKE, clients, dice).await;
     crowd
-        .offer(pause(USUAL_TENTHS), RECOVERY_MAX, clients, dice)
+        .offer(pause(USUAL_TENTHS), recovery_max, clients, dice)
         .await;
     let after = crowd.offer(pause(USUAL_TENTHS), AFTER, clients, dice).await;
     std::mem::take(clients).join_all().await;
     capacities().for_each(|capacity| capacity.limit.set(Limit::Nothing));
 
     let in_time = |get: &Get| get.is_hit && get.answered - get.sent <= 2 * world.cluster.server_timeout;
-    let delivered = crowd.count(|get| in_time(get) && spike.contains(&get.answered));
+    let delivered = crowd.count(|get| get.is_hit && spike.contains(&get.answered));
     let share = delivered / f64::from(capacity) / SPIKE.as_secs_f64();
     let sent = u32::try_from(capacities().map(|capacity| capacity.pages.get()).sum::<u64>()).unwrap();
     let sent = f64::from(sent) / crowd.count(|get| get.is_hit);
@@ -146,6 +159,15 @@ pub(super) async fn happen(
             format!("clients got {share:.2} of the capacity, and servers sent {sent:.2} pages for each hit");
         world.fail(Broken::WastedWork, how);
     }
+    let false_misses = crowd.count(|get| !get.is_hit && !get.has_timed_out && !get.may_miss);
+    // The work of another router, or a change in the database, can close a server for a moment.
+    let has_other_causes = meets_change || world.cluster.routers > 1 || world.cluster.has_rows();
+    if false_misses > 0.0 && (is_patient || stores.is_none()) && !has_other_causes {
+        world.fail(
+            Broken::NoRecovery,
+            format!("{false_misses} gets have missed a stored page"),
+        );
+    }
     sleep(CLEAN_UP_MAX).await;
     if let Some(how) = crowd.old_page().await {
         world.fail(Broken::OldValue, how);
@@ -153,7 +175,7 @@ pub(super) async fn happen(
     if missed > 0.0 && !is_hindered {
         world.fail(
             Broken::NoRecovery,
-            format!("{missed} gets failed, {RECOVERY_MAX:?} after the spike"),
+            format!("{missed} gets failed, {recovery_max:?} after the spike"),
         );
     }
 }

@@ -21,6 +21,21 @@ impl Talk {
         self.0.shutdown().await.unwrap();
     }
 
+    /// Returns the lines of one reply. After `timeout` it returns none, and replaces the connection by one to this router.
+    pub(super) async fn ask_within(
+        &mut self,
+        timeout: Duration,
+        request: &str,
+        (world, router): (&World, usize),
+    ) -> Vec<String> {
+        if let Ok((lines, _)) = tokio::time::timeout(timeout, self.ask(request, 1)).await {
+            return lines;
+        }
+        self.shut_down().await;
+        *self = Self::with(world, router).await;
+        Vec::new()
+    }
+
     /// Returns the lines of `replies` replies, and how long they took. `~` ends a line.
     pub(super) async fn ask(&mut self, requests: &str, mut replies: usize) -> (Vec<String>, Duration) {
         let began = elapsed();

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use servers::clock::Micros;
 
 use super::PendingRequest;
+use super::client_timeout::ClientTimeout;
 use super::queue::Queue;
 
 #[derive(Debug)]
@@ -13,21 +14,22 @@ pub(super) struct Unsent {
     pub asked: PendingRequest,
     pub wire: BytesMut,
     pub note: Box<[u8]>,
+    /// Whether it is a get that only its client needs.
+    pub is_droppable: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub queue: Queue<Unsent>,
-    /// When the queue was last found empty, and when a request last had to wait.
+    /// When the queue was last found empty, and when a request last waited.
     pub began: Micros,
     pub grew: Micros,
     pub check_at: Micros,
-    /// The requests that have waited in vain, until the worker takes them. Only gets keep their bytes.
-    pub expired: Vec<(PendingRequest, BytesMut)>,
+    /// The gets whose clients have left, until the worker takes them.
+    pub shed: Vec<(PendingRequest, BytesMut)>,
     /// Whether gets of a pool with replicas have waited here.
     pub has_copies: bool,
-    /// How long clients have recently waited before they closed their connections, and when the last one did.
-    pub impatience: Option<(Duration, Micros)>,
+    pub client_timeout: ClientTimeout,
 }
 
 impl Backlog {

@@ -161,6 +161,8 @@ pub(crate) struct ServerConnection {
     pub(super) has_default_tko: bool,
     /// When the server last sent data, or took more of a long request. Such a server is not late.
     pub(super) progress_at: Micros,
+    /// When the server last completed a reply, or some values of a long one.
+    pub(super) replied_at: Micros,
     /// Nothing times out before this time, because the router itself was paused.
     pub(super) excused_until: Micros,
     pub(super) connected_at: Micros,
@@ -262,6 +264,7 @@ impl ServerConnection {
             parting: None,
             health: Health::new(limits.timeouts_until_tko).with_first_probe_after(limits.first_probe_after),
             progress_at: Micros(0),
+            replied_at: Micros(0),
             excused_until: Micros(0),
             rival: None,
             connected_at: Micros(0),

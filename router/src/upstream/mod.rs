@@ -1,6 +1,7 @@
 //! Connections to servers, with their in-flight requests and health.
 
 mod backlog;
+mod client_timeout;
 mod closing;
 pub(crate) mod connection;
 pub(crate) mod error_replies;
@@ -21,6 +22,7 @@ mod window;
 pub(crate) use connection::ServerConnection;
 pub(crate) use late::usual_delay;
 pub(crate) use receive::Received;
+pub(crate) use waiting::Standing;
 
 use std::num::NonZeroU16;
 

@@ -1,11 +1,13 @@
 //! The requests that wait for room in a server's [window](super::window). This module does no I/O.
 //!
 //! - Clients take turns, and each client's requests keep their order.
-//! - Writes and the router's own reads go before the gets of clients. A get that fails costs one miss. A write that fails costs
-//!   its item, and a step that fails wastes the earlier ones.
-//! - A write of an unknown client overtakes nothing, and nothing overtakes it.
+//! - Writes and the router's own reads go before the gets of clients, because a write can hide its item while it lasts, and
+//!   other writes of the key wait for it.
+//! - A write of an unknown client overtakes nothing that its client may have sent before, and nothing overtakes it.
+//! - Gets whose clients will [probably leave](super::client_timeout) go last.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use ahash::AHashMap;
 use servers::clock::Micros;
@@ -39,6 +41,8 @@ struct Lane<T> {
     /// Each request has its place in the order of arrival.
     requests: VecDeque<(u64, Waiting<T>)>,
     len_bytes: usize,
+    /// Whether its client has left.
+    is_abandoned: bool,
 }
 
 #[derive(Debug)]
@@ -46,6 +50,8 @@ pub(super) struct Queue<T> {
     lanes: AHashMap<Sender, Lane<T>>,
     /// The senders in the order in which they are served: those whose next request is a plain read, and the others.
     rotation: [VecDeque<Sender>; 2],
+    /// The senders of plain reads that are served only while no other sender waits, the last one first.
+    deferred: VecDeque<Sender>,
     /// While it is positive, plain reads go first.
     read_credit: isize,
     /// The writes in the lane without a client. That lane goes first while it has any.
@@ -60,6 +66,7 @@ impl<T> Default for Queue<T> {
         Self {
             lanes: AHashMap::new(),
             rotation: Default::default(),
+            deferred: VecDeque::new(),
             read_credit: 0,
             barriers: 0,
             arrivals: 0,
@@ -91,24 +98,24 @@ impl<T> Queue<T> {
 
     /// All requests, those of each sender in their order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        let lanes = self
-            .rotation
-            .iter()
-            .flatten()
-            .filter_map(|sender| self.lanes.get(sender));
+        let lanes = self.senders().filter_map(|sender| self.lanes.get(&sender));
         lanes
             .flat_map(|lane| &lane.requests)
             .map(|(_, waiting)| &waiting.request)
     }
 
-    pub(super) fn oldest(&self) -> Option<Micros> {
-        let senders = self.rotation.iter().flatten();
-        senders.filter_map(|sender| Some(self.of(*sender)?.2)).min()
+    fn senders(&self) -> impl Iterator<Item = Sender> {
+        self.rotation.iter().flatten().chain(&self.deferred).copied()
     }
 
-    pub(super) fn push(&mut self, sender: Sender, waiting: Waiting<T>) {
+    pub(super) fn oldest(&self) -> Option<Micros> {
+        self.senders().filter_map(|sender| Some(self.of(sender)?.2)).min()
+    }
+
+    /// `may_write` says whether a client may have sent a write behind its reads.
+    pub(super) fn push(&mut self, sender: Sender, waiting: Waiting<T>, may_write: impl Fn(ClientId) -> bool) {
         if sender.is_none() && waiting.class == Class::Write {
-            self.merge_lanes();
+            self.merge_lanes(may_write);
         }
         self.arrivals += 1;
         self.append(sender, (self.arrivals, waiting));
@@ -120,6 +127,7 @@ impl<T> Queue<T> {
             Lane {
                 requests: VecDeque::with_capacity(1),
                 len_bytes: 0,
+                is_abandoned: false,
             }
         });
         self.barriers += usize::from(sender.is_none() && waiting.class == Class::Write);
@@ -129,22 +137,53 @@ impl<T> Queue<T> {
         lane.requests.push_back((place, waiting));
     }
 
-    /// Moves all requests to the lane without a client.
-    fn merge_lanes(&mut self) {
+    /// Moves the requests that a write of an unknown client must follow to the lane without a client.
+    fn merge_lanes(&mut self, may_write: impl Fn(ClientId) -> bool) {
         let mut all = Vec::new();
-        for class in 0..self.rotation.len() {
-            for sender in std::mem::take(&mut self.rotation[class]) {
-                if sender.is_none() {
-                    self.rotation[class].push_back(sender);
-                } else if let Some(lane) = self.lanes.remove(&sender) {
-                    self.len -= lane.requests.len();
-                    self.len_bytes -= lane.len_bytes;
-                    all.extend(lane.requests);
+        let [reads, others] = &mut self.rotation;
+        for senders in [reads, others, &mut self.deferred] {
+            senders.retain(|sender| {
+                let (Some(client), Some(lane)) = (sender, self.lanes.get(sender)) else {
+                    return true;
+                };
+                let only_reads = lane
+                    .requests
+                    .iter()
+                    .all(|(_, waiting)| waiting.class == Class::Read);
+                if only_reads && !may_write(*client) {
+                    return true;
                 }
-            }
+                self.len -= lane.requests.len();
+                self.len_bytes -= lane.len_bytes;
+                all.extend(
+                    self.lanes
+                        .remove(sender)
+                        .into_iter()
+                        .flat_map(|lane| lane.requests),
+                );
+                false
+            });
         }
         all.sort_unstable_by_key(|(place, _)| *place);
         all.into_iter().for_each(|request| self.append(None, request));
+    }
+
+    /// Lets the clients go last whose next request is a plain read that has arrived in the time `hopeless`. Those that no
+    /// longer are such clients go first.
+    pub(super) fn defer(&mut self, hopeless: &Range<Micros>) {
+        let mut readers = std::mem::take(&mut self.deferred);
+        readers.append(&mut self.rotation[0]);
+        for sender in readers {
+            if sender.is_some()
+                && self
+                    .of(sender)
+                    .is_some_and(|(.., since)| hopeless.contains(&since))
+            {
+                self.deferred.push_back(sender);
+            } else {
+                self.rotation[0].push_back(sender);
+            }
+        }
     }
 
     /// The class and the place of the sender who is next.
@@ -163,6 +202,9 @@ impl<T> Queue<T> {
         &mut self,
         cost_if_it_fits: impl FnOnce(&Waiting<T>) -> Option<usize>,
     ) -> Option<Waiting<T>> {
+        if self.rotation.iter().all(VecDeque::is_empty) {
+            self.rotation[0].extend(self.deferred.pop_back());
+        }
         let (class, place) = self.next_sender()?;
         let sender = self.rotation[class][place];
         let cost = cost_if_it_fits(&self.lanes.get(&sender)?.requests.front()?.1)?.cast_signed();
@@ -195,12 +237,49 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Removes the requests at the front of each lane for which `is_over` holds.
-    pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>) -> bool) -> Vec<Waiting<T>> {
+    /// Notes that `client` has left, and removes those of its requests for which `is_needless` holds.
+    pub(super) fn abandon(&mut self, client: ClientId, is_needless: impl Fn(&T) -> bool) -> Vec<Waiting<T>> {
+        let sender = Some(client);
+        let Some(lane) = self.lanes.get_mut(&sender) else {
+            return Vec::new();
+        };
+        lane.is_abandoned = true;
+        let mut removed = Vec::new();
+        for (place, waiting) in std::mem::take(&mut lane.requests) {
+            if is_needless(&waiting.request) {
+                lane.len_bytes -= waiting.len_bytes;
+                self.len_bytes -= waiting.len_bytes;
+                self.len -= 1;
+                removed.push(waiting);
+            } else {
+                lane.requests.push_back((place, waiting));
+            }
+        }
+        if !removed.is_empty() {
+            let [reads, others] = &mut self.rotation;
+            for senders in [&mut self.deferred, others, reads] {
+                if let Some(place) = senders.iter().position(|other| *other == sender) {
+                    senders.remove(place);
+                    break;
+                }
+            }
+            self.requeue(sender);
+        }
+        removed
+    }
+
+    /// Removes the requests at the front of each lane for which `is_over` holds. It is also told whether their client has
+    /// left. No client is deferred afterwards.
+    pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>, bool) -> bool) -> Vec<Waiting<T>> {
         let mut expired = Vec::new();
-        for sender in std::mem::take(&mut self.rotation).into_iter().flatten() {
-            while (self.lanes.get(&sender).and_then(|lane| lane.requests.front()))
-                .is_some_and(|(_, first)| is_over(first))
+        let deferred = std::mem::take(&mut self.deferred);
+        for sender in deferred
+            .into_iter()
+            .chain(std::mem::take(&mut self.rotation).into_iter().flatten())
+        {
+            while let Some(lane) = self.lanes.get(&sender)
+                && let Some((_, first)) = lane.requests.front()
+                && is_over(first, lane.is_abandoned)
             {
                 expired.extend(self.take_first(sender));
             }
@@ -216,10 +295,14 @@ mod tests {
     use crate::wire::arena::Arena;
     use crate::wire::ids::ClientTag;
 
-    /// A word is a sender (`-` for none), `r` or `w`, and anything. A word's place is its time.
-    fn queue(words: &'static str) -> Queue<&'static str> {
+    fn ids() -> [ClientId; 26] {
         let mut clients: Arena<(), ClientTag> = Arena::new();
-        let ids = [(); 26].map(|()| clients.insert_with(|_| ()));
+        [(); 26].map(|()| clients.insert_with(|_| ()))
+    }
+
+    /// A word is a sender (`-` for none), `r` or `w`, and anything. A word's place is its time. The sender `z` never writes.
+    fn queue(words: &'static str) -> Queue<&'static str> {
+        let ids = ids();
         let mut queue = Queue::default();
         for (time, word) in (0..).zip(words.split(' ')) {
             let sender = word.as_bytes()[0]
@@ -238,6 +321,7 @@ mod tests {
                     len_bytes: 10,
                     since: Micros(time),
                 },
+                |client| client != ids[25],
             );
         }
         queue
@@ -258,6 +342,7 @@ mod tests {
             ("ar1 aw2 br1 cr1", "ar1 aw2 br1 cr1"),
             ("ar1 br1 cw1", "cw1 ar1 br1"),
             ("ar1 ar2 br1 -w1 cw1 ar3", "ar1 ar2 br1 -w1 cw1 ar3"),
+            ("zr1 ar1 -w1", "ar1 -w1 zr1"),
         ] {
             assert_eq!(order(queue(arrivals)), expected);
         }
@@ -271,9 +356,31 @@ mod tests {
     }
 
     #[test]
+    fn hopeless_gets_go_last_until_their_clients_have_outstayed_the_others() {
+        let arrivals = "ar1 br1 cr1 dr1 ew1";
+        let mut deferred = queue(arrivals);
+        deferred.defer(&(Micros(0)..Micros(2)));
+        assert_eq!(order(deferred), "ew1 cr1 dr1 br1 ar1");
+        let mut later = queue(arrivals);
+        later.defer(&(Micros(0)..Micros(2)));
+        later.defer(&(Micros(1)..Micros(3)));
+        assert_eq!(order(later), "ew1 ar1 dr1 cr1 br1");
+    }
+
+    #[test]
+    fn a_client_that_has_left_keeps_only_its_writes() {
+        let mut queue = queue("ar1 br1 aw2 ar3 cr1");
+        queue.defer(&(Micros(0)..Micros(2)));
+        let removed = [0, 1].map(|client| queue.abandon(ids()[client], |word| &word[1..2] == "r").len());
+        assert_eq!((removed, queue.len()), ([2, 1], 2));
+        assert_eq!(queue.expire(|_, has_left| has_left)[0].request, "aw2");
+        assert_eq!(order(queue), "cr1");
+    }
+
+    #[test]
     fn old_requests_expire_and_the_others_keep_their_turns() {
         let mut queue = queue("ar1 br1 ar2 cr1 br2");
-        let expired = queue.expire(|waiting| waiting.since < Micros(3));
+        let expired = queue.expire(|waiting, _| waiting.since < Micros(3));
         assert_eq!(
             Vec::from_iter(expired.iter().map(|waiting| waiting.request)),
             ["ar1", "ar2", "br1"]

@@ -187,6 +187,7 @@ impl ServerConnection {
             body,
         } = &matched
         {
+            self.replied_at = now;
             self.answered(entry.tag.to, *given_up, *kind);
             self.window.answered(
                 entry.tag.load,
@@ -276,6 +277,7 @@ impl ServerConnection {
         let first = split_reply(&mut self.flight, |asked, keys| {
             asked.keys = asked.keys.saturating_sub(u16::try_from(keys).unwrap_or(u16::MAX));
         })?;
+        self.replied_at = self.progress_at;
         self.window.learn(first.len_bytes, first.keys);
         (self.counters.large_keys).count_values(&input[..first.len_bytes], clock::micros());
         if !first.is_given_up {

@@ -35,7 +35,8 @@ impl ServerConnection {
         let timeout = self.destination.server_timeout;
         Some(match self.progress_at > sent {
             true => {
-                (self.progress_at.after(timeout)).min(sent.after(timeout.saturating_mul(SENDING_TIMEOUTS)))
+                let longest = timeout.saturating_mul(SENDING_TIMEOUTS);
+                (self.progress_at.after(timeout)).min(sent.max(self.replied_at).after(longest))
             }
             false => sent.after(timeout),
         })

@@ -1,5 +1,7 @@
-//! Lets requests wait in the router while their server's [window](super::window) is full. One that could not be answered
-//! in time fails there, so the server does no work in vain, and a write leaves no doubt.
+//! Lets requests wait in the router while their server's [window](super::window) is full.
+//!
+//! A client takes a failed get for a miss, and a failed write costs its item. So a request waits while its server answers and
+//! its client stays, as it would at memcached. One that fails here has never been sent, so a write leaves no doubt.
 
 use std::time::Duration;
 
@@ -11,8 +13,9 @@ use super::PendingRequest;
 use super::backlog::Unsent;
 use super::connection::ServerConnection;
 use super::queue::{Class, Sender, Waiting};
+use crate::timeouts::SENDING_TIMEOUTS;
 use crate::wire::failure::UpstreamError;
-use crate::wire::ids::{ClientId, PoolId, ReplyTo};
+use crate::wire::ids::{ClientId, PoolId};
 use crate::wire::request::KeyRequest;
 
 /// A longer request keeps the buffer into which it was written.
@@ -25,16 +28,17 @@ const CHECKS: u32 = 16;
 /// A write to replicas waits at the server in each of its round trips. If it lasts long, it must renew its lease, and other
 /// writes wait for it. Their requests would then take the place of most gets.
 const REPLICA_QUEUEING_MAX: Duration = Duration::from_millis(32);
-/// A get of such a pool may wait at two servers in turn. It must fail well before its client gives up, or its store is
-/// not known to follow a shed get. It waits for this part of the timeout, unless that is very short.
-const REPLICA_DEADLINE_PART: u32 = 3;
-const REPLICA_DEADLINE_MIN: Duration = Duration::from_millis(250);
 /// The window opens fully if no request has had to wait for this long.
 const CALM: Duration = Duration::from_secs(10);
-/// A client that closes its side sooner after a request still waits for the reply.
-const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(20);
-/// The timeout that impatient clients have left doubles in this time.
-const TIMEOUT_RETURNS: Duration = Duration::from_secs(10);
+
+/// Whose request must wait, and what it is for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Standing {
+    pub sender: Sender,
+    pub class: Class,
+    /// Whether it is a get that only its client needs.
+    pub is_droppable: bool,
+}
 
 impl ServerConnection {
     #[inline]
@@ -47,12 +51,18 @@ impl ServerConnection {
     }
 
     /// Moves the request that [`ServerConnection::commit`] has refused from the send buffer to the queue.
+    /// `may_write` says whether a client may have sent a write behind its reads.
     #[cold]
     pub(crate) fn queue(
         &mut self,
         mut asked: PendingRequest,
         start: usize,
-        (sender, class): (Sender, Class),
+        Standing {
+            sender,
+            class,
+            is_droppable,
+        }: Standing,
+        may_write: impl Fn(ClientId) -> bool,
         now: Micros,
     ) {
         let wire = match self.out.len() - start {
@@ -70,12 +80,17 @@ impl ServerConnection {
                 self.window.widen();
             }
             self.backlog.began = now;
-            self.backlog.check_at = now.after(self.timeout(now) / CHECKS);
+            self.backlog.check_at = now.after(self.wait_target(now) / CHECKS);
         }
         self.backlog.grew = now;
         self.counters.queued.add(1);
         let len_bytes = wire.capacity();
-        let request = Unsent { asked, wire, note };
+        let request = Unsent {
+            asked,
+            wire,
+            note,
+            is_droppable,
+        };
         self.backlog.queue.push(
             sender,
             Waiting {
@@ -84,6 +99,7 @@ impl ServerConnection {
                 len_bytes,
                 since: now,
             },
+            may_write,
         );
     }
 
@@ -106,10 +122,16 @@ impl ServerConnection {
         has_queue && is_answering && !self.window.is_filled_by_replies()
     }
 
-    /// Whether requests wait here, because the server works through others that are already late.
-    pub(crate) fn falls_behind(&self, now: Micros) -> bool {
-        let is_late = |sent: Micros| sent.after(self.window.allowed()) < now;
-        self.has_waiting() && self.flight.head_sent_at().is_some_and(is_late) && self.lacks_time(now)
+    /// Whether the server answers, and requests spend long behind each other.
+    pub(crate) fn is_backlogged(&self, now: Micros) -> bool {
+        let allowed = self.window.allowed();
+        let is_late = |sent: Micros| sent.after(allowed) < now;
+        let is_answering = now < self.replied_at.after(self.short_timeout / 2)
+            && self
+                .flight
+                .oldest()
+                .is_some_and(|sent| sent < self.replied_at || self.has_waiting());
+        is_answering && (self.backlog.has_lasted(allowed, now) || self.flight.oldest().is_some_and(is_late))
     }
 
     pub(crate) fn has_waiting_of(&self, client: ClientId) -> bool {
@@ -152,8 +174,13 @@ impl ServerConnection {
                 mut asked,
                 wire,
                 note,
+                ..
             } = waiting.request;
             asked.waited_us = u32::try_from(now.0.saturating_sub(waiting.since.0)).unwrap_or(u32::MAX);
+            self.backlog.grew = now;
+            if waiting.since.after(self.short_timeout) <= now {
+                self.counters.sent_late.add(1);
+            }
             self.flight.note().extend_from_slice(&note);
             match self.out.is_empty() && wire.len() > COPIED_MAX_BYTES {
                 true => self.out = wire,
@@ -179,100 +206,78 @@ impl ServerConnection {
     }
 
     fn fail_unsent(&mut self, waiting: Waiting<Unsent>, error: UpstreamError, now: Micros) {
-        let Unsent { asked, note, wire } = waiting.request;
+        let Unsent {
+            asked, note, wire, ..
+        } = waiting.request;
         self.counters.errors.count(error);
         if matches!(error, UpstreamError::Late | UpstreamError::Shed) {
             self.counters
                 .latency
                 .record(asked.op.family(), now.0.saturating_sub(waiting.since.0));
-            let wire = if asked.op.is_get() { wire } else { BytesMut::new() };
-            self.backlog.expired.push((asked, wire));
+        }
+        if error == UpstreamError::Shed {
+            self.backlog.shed.push((asked, wire));
         }
         self.failures.push(asked, &note, error);
     }
 
-    pub(crate) fn take_expired(&mut self) -> Vec<(PendingRequest, BytesMut)> {
-        std::mem::take(&mut self.backlog.expired)
+    pub(crate) fn take_shed(&mut self) -> Vec<(PendingRequest, BytesMut)> {
+        std::mem::take(&mut self.backlog.shed)
     }
 
-    /// How long a get may wait, so that its reply still comes in time.
-    fn timeout(&self, now: Micros) -> Duration {
+    /// How long a get may wait, so that its reply probably still finds its client.
+    fn wait_target(&self, now: Micros) -> Duration {
         let timeout = self.short_timeout;
         let longest = timeout.saturating_sub(self.window.allowed()).max(timeout / 2);
-        let longest = match self.backlog.has_copies {
-            true => longest.min(REPLICA_DEADLINE_MIN.max(timeout / REPLICA_DEADLINE_PART)),
-            false => longest,
-        };
-        self.backlog.impatience.map_or(longest, |(time_limit, since)| {
-            let passed = Duration::from_micros(now.0.saturating_sub(since.0));
-            time_limit
-                .mul_f64(1.0 + passed.div_duration_f64(TIMEOUT_RETURNS))
-                .min(longest)
-        })
+        (self.backlog.client_timeout.get(now)).map_or(longest, |timeout| longest.min(timeout / 2))
     }
 
-    /// The targets of the unanswered requests, each with the time when it came to this connection.
-    pub(crate) fn awaited(&mut self) -> Vec<(ReplyTo, Micros)> {
-        let mut awaited = Vec::new();
-        self.flight.for_each_awaited(|entry, _| {
-            let came = entry.sent_at.0.saturating_sub(entry.tag.waited_us.into());
-            awaited.push((entry.tag.to, Micros(came)));
-        });
-        awaited
+    /// Learns from a client that has given up after it has `waited`.
+    pub(crate) fn note_client_timeout(&mut self, waited: Duration, now: Micros) {
+        self.backlog.client_timeout.note(waited, self.short_timeout, now);
     }
 
-    /// Learns from a client that has closed its connection. Gets that wait as long as its request would be sent in vain.
-    /// `came` is the time of its oldest request that was sent and is unanswered.
-    pub(crate) fn lose_client(&mut self, client: ClientId, came: Option<Micros>, now: Micros) {
-        let since = came.or_else(|| Some(self.backlog.queue.of(Some(client))?.2));
-        let waited = since.map(|since| Duration::from_micros(now.0.saturating_sub(since.0)));
-        if let Some(waited) = waited.filter(|waited| *waited > HALF_CLOSE_WITHIN) {
-            let timeout = self.timeout(now);
-            let shorter = timeout - timeout.saturating_sub(waited / 2) / 8;
-            self.backlog.impatience = Some((shorter, now));
+    /// Fails the waiting gets of a client that has left. Returns whether there were any.
+    pub(crate) fn drop_gets_of(&mut self, client: ClientId, now: Micros) -> bool {
+        let gets = self.backlog.queue.abandon(client, |unsent| unsent.is_droppable);
+        let has_any = !gets.is_empty();
+        for get in gets {
+            self.fail_unsent(get, UpstreamError::Shed, now);
         }
+        has_any
     }
 
-    /// Fails the requests that have waited too long. Returns whether there were any.
+    /// Adapts the window to the queue, and fails the requests that have waited too long. Returns whether there were any.
     pub(super) fn expire_waiting(&mut self, now: Micros) -> bool {
         if self.backlog.check_at().is_none_or(|at| now < at) {
             return false;
         }
-        let time_limit = self.timeout(now);
-        let timeout = self.destination.server_timeout;
-        self.backlog.check_at = now.after(time_limit / CHECKS);
-        if self.backlog.has_lasted(time_limit / 2, now) {
+        let target = self.wait_target(now);
+        self.backlog.check_at = now.after(target / CHECKS);
+        if self.backlog.has_lasted(target / 2, now) {
             self.window.note_overload();
         }
         self.window.hurry(match self.backlog.has_copies {
-            true => REPLICA_QUEUEING_MAX.min(time_limit / 2),
-            false => time_limit / 2,
+            true => REPLICA_QUEUEING_MAX.min(target / 2),
+            false => target / 2,
         });
         invalidation::internal::client_queues(&self.account)
-            .note(self.window.limit_bytes() * self.peers, time_limit / 2);
-        // A server that has been silent since a get arrived is stalled, and not overloaded.
-        let progress_at = self.progress_at;
-        let longer = timeout - self.short_timeout;
-        let expired = self.backlog.queue.expire(|waiting| match waiting.class {
-            Class::Read if progress_at <= waiting.since => waiting.since.after(time_limit + longer) <= now,
-            Class::Read => waiting.since.after(time_limit) <= now,
-            Class::Step | Class::Write => waiting.since.after(timeout) <= now,
+            .note(self.window.limit_bytes() * self.peers, target / 2);
+        let timeout = self.destination.server_timeout;
+        let longest = timeout.saturating_mul(SENDING_TIMEOUTS);
+        let expired = self.backlog.queue.expire(|waiting, has_left| {
+            let is_over = |since: Micros, limit| waiting.since.max(since).after(limit) <= now;
+            let is_silent = is_over(self.progress_at, timeout) || is_over(self.replied_at, longest);
+            // Writes go first, so those of clients that keep giving up would take all of the server's time.
+            let write_limit = if has_left { timeout } else { longest };
+            is_silent || !waiting.request.asked.op.is_get() && is_over(waiting.since, write_limit)
         });
+        self.backlog
+            .queue
+            .defer(&self.backlog.client_timeout.hopeless(now));
         let has_expired = !expired.is_empty();
         for waiting in expired {
-            let asked = waiting.request.asked;
-            let is_alive = self.progress_at > waiting.since;
-            let is_final =
-                waiting.class == Class::Read && is_alive && !self.second_tries.take(asked.keys, now);
-            self.fail_unsent(
-                waiting,
-                if is_final {
-                    UpstreamError::Shed
-                } else {
-                    UpstreamError::Late
-                },
-                now,
-            );
+            self.fail_unsent(waiting, UpstreamError::Late, now);
         }
         has_expired
     }
@@ -284,7 +289,7 @@ impl ServerConnection {
         } else {
             error
         };
-        for waiting in self.backlog.queue.expire(|_| true) {
+        for waiting in self.backlog.queue.expire(|_, _| true) {
             self.fail_unsent(waiting, error, now);
         }
     }
@@ -293,7 +298,10 @@ impl ServerConnection {
     pub(crate) fn oldest(&mut self) -> Option<Micros> {
         let mut oldest = self.flight.oldest();
         if oldest.is_some_and(|sent| sent <= self.backlog.grew.after(2 * self.destination.server_timeout)) {
-            oldest = oldest.min(self.awaited().into_iter().map(|(_, came)| came).min());
+            self.flight.for_each_awaited(|entry, _| {
+                let came = Micros(entry.sent_at.0.saturating_sub(entry.tag.waited_us.into()));
+                oldest = oldest.min(Some(came));
+            });
         }
         oldest.into_iter().chain(self.backlog.queue.oldest()).min()
     }

@@ -32,7 +32,7 @@ pub(crate) enum UpstreamError {
     Protocol,
     /// The server replied to a delete with an error, so it may still have the item.
     Refused,
-    /// A get timed out in the router, and must not add its load to another server. Nothing was sent.
+    /// The router has dropped the request, usually because its client has left. No server gets it.
     Shed,
     /// A get that another copy can answer was not sent, because the server owes overdue replies.
     Skipped,

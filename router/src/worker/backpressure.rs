@@ -3,10 +3,11 @@
 
 use super::core::{Core, nearer};
 use super::sessions::flow::Hold;
+use super::sessions::session::Presence;
 use crate::route::engine::walk::RequestSink as _;
 use crate::upstream::queue::Class;
-use crate::upstream::{PendingRequest, ServerConnection};
-use crate::wire::ids::{ClientId, ServerId};
+use crate::upstream::{PendingRequest, Standing};
+use crate::wire::ids::{ClientId, ReplyTo, ServerId};
 use crate::wire::request::{Op, ReplyFormat};
 
 impl Core {
@@ -25,11 +26,35 @@ impl Core {
             }
             _ => Class::Write,
         };
+        let is_droppable = class == Class::Read && self.is_for_clients_get(asked.to);
         let Some(upstream) = self.servers.get_mut(server) else {
             return;
         };
+        let clients = &self.sessions.clients;
+        let may_write = |client| {
+            clients
+                .get(client)
+                .is_none_or(|client| client.writes_behind_reads)
+        };
         let before = upstream.waiting_bytes();
-        upstream.queue(asked, start, (sender, class), self.now);
+        upstream.queue(
+            asked,
+            start,
+            Standing {
+                sender,
+                class,
+                is_droppable,
+            },
+            may_write,
+            self.now,
+        );
+        if let Some(id) = sender
+            && clients
+                .get(id)
+                .map_or(is_droppable, |client| client.presence == Presence::Left)
+        {
+            self.backpressure.departed.push(id);
+        }
         self.backpressure.waiting_bytes += upstream.waiting_bytes() - before;
         if before == 0 && !self.backpressure.servers.contains(&server) {
             self.backpressure.servers.push(server);
@@ -38,6 +63,16 @@ impl Core {
         if let Some(client) = sender.filter(|client| is_short || self.is_crowded_by(server, *client)) {
             self.hold_up(client, server);
         }
+    }
+
+    /// Whether the reply that goes to `to` serves a client's get, and neither a write nor the router.
+    fn is_for_clients_get(&mut self, to: ReplyTo) -> bool {
+        let recipient = self.calls.recipient(to);
+        let is_clients = matches!(
+            recipient,
+            ReplyTo::Client { .. } | ReplyTo::Frame(_) | ReplyTo::Key { .. } | ReplyTo::Line { .. }
+        );
+        is_clients && self.own_writes.get_mut(recipient).is_none()
     }
 
     fn is_crowded_by(&self, server: ServerId, client: ClientId) -> bool {
@@ -67,6 +102,7 @@ impl Core {
 
     #[cold]
     fn relieve(&mut self) {
+        self.drop_gets_of_departed();
         let mut waiting_bytes = 0;
         for id in std::mem::take(&mut self.backpressure.servers) {
             let Some(upstream) = self.servers.get_mut(id) else {
@@ -96,19 +132,5 @@ impl Core {
             }
             is_held
         });
-    }
-
-    /// Lets the queues learn from a client that has closed its connection.
-    pub(super) fn lose_client(&mut self, client: ClientId) {
-        for id in self.backpressure.servers.clone() {
-            let awaited = self.servers.get_mut(id).map(ServerConnection::awaited);
-            let own = awaited
-                .into_iter()
-                .flatten()
-                .find(|(to, _)| self.client(*to) == Some(client));
-            if let Some(upstream) = self.servers.get_mut(id) {
-                upstream.lose_client(client, own.map(|(_, came)| came), self.now);
-            }
-        }
     }
 }

@@ -20,7 +20,7 @@ use crate::worker::dispatch::{ReadOutcome, multiget_send};
 use crate::worker::sessions::Client;
 use crate::worker::sessions::flow::Resume;
 use crate::worker::sessions::reservations::Reservation;
-use crate::worker::sessions::session::ClientProtocol;
+use crate::worker::sessions::session::{ClientProtocol, Presence};
 
 /// Maximum reads from one client in one event loop iteration, so that other clients are not starved.
 const READS_PER_ITERATION: usize = 4;
@@ -91,8 +91,12 @@ impl Core {
             if client.closing || client.flow.is_paused() {
                 // A paused or closing client is not read, and reading is what flushes TLS. Schedule a flush
                 // of the data that its TLS session has buffered.
+                let is_watched = !client.closing;
                 if client.socket.holds_back() {
                     self.sessions.mark(id);
+                }
+                if is_watched {
+                    self.watch_paused(id, scratch);
                 }
                 return self.read_ahead(id);
             }
@@ -101,7 +105,7 @@ impl Core {
                 Ok((Read::Eof, _)) => {
                     client.closing = true;
                     self.sessions.mark(id);
-                    self.lose_client(id);
+                    self.note_end_of_stream(id);
                     self.leave_writes(id);
                     return;
                 }
@@ -271,10 +275,14 @@ impl Core {
         {
             lock.note_replies(self.now);
         }
+        let has_just_left = client.hung_up && client.presence != Presence::Left;
         let usage = client.usage();
         if usage.request_bytes + usage.reply_bytes != 0 || !client.memory.is_empty() {
             client.memory.note_transfer(written, self.now);
             self.enforce_client_memory(id);
+        }
+        if has_just_left {
+            self.lose_client(id);
         }
         let Some(client) = self.sessions.clients.get_mut(id) else {
             return;
@@ -303,6 +311,7 @@ impl Core {
             return;
         };
         client.flow.unpause();
+        client.heard_at = self.now;
         client.memory.note_resumption(self.now);
         if !client.input.is_empty() {
             self.take_input(id);
@@ -321,9 +330,9 @@ impl Core {
 
     pub(super) fn disconnect(&mut self, id: ClientId) {
         self.leave_writes(id);
+        self.lose_client(id);
         self.forget_unparsed(id);
         if let Some(mut client) = self.sessions.clients.remove(id) {
-            self.lose_client(id);
             self.release_client_memory(&mut client);
             self.give_up_dropped(client.dropped.close_all(&mut client.flow));
             self.sessions.counters.connections_open.sub(1);

@@ -62,6 +62,8 @@ pub(super) struct ClientMemory {
 pub(super) struct Backpressure {
     pub servers: Vec<ServerId>,
     pub clients: Vec<(ClientId, ServerId)>,
+    /// The clients that have [left](super::departures), until their waiting gets are dropped.
+    pub departed: Vec<ClientId>,
     /// The size of all waiting requests.
     pub waiting_bytes: usize,
 }
@@ -509,6 +511,13 @@ impl Core {
     }
 
     pub(super) fn on_time(&mut self) {
+        if self
+            .servers
+            .iter()
+            .any(|(_, upstream)| upstream.is_backlogged(self.now))
+        {
+            self.calls.worker.backlog_seen_at.set(Some(self.now));
+        }
         self.calls.worker.on_time();
         self.check_held_inputs();
         walk::check_tasks(self);

@@ -16,6 +16,7 @@ mod clients;
 pub(crate) mod common;
 pub(crate) mod config_barrier;
 mod core;
+mod departures;
 mod dispatch;
 mod downloads;
 pub(crate) mod listener;

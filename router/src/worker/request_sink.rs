@@ -907,7 +907,7 @@ impl Core {
 
     #[cold]
     fn report_all_failures(&mut self, id: ServerId) {
-        self.note_expired(id);
+        self.note_shed(id);
         let Some(upstream) = self.servers.get_mut(id) else {
             return;
         };

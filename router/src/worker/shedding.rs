@@ -28,51 +28,33 @@ use crate::wire::reply::{Kind, Reply, ReplyRef};
 use crate::wire::request::{FROM_REGION, FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef};
 
 impl Core {
-    pub(super) fn note_overload(&self) {
-        self.common.writes.shed_gets.note_overload(self.now_us());
-    }
-
-    /// Notes a get whose failure goes to `to`, if that is a client. A key with a pending delete counts too: its miss
-    /// costs the server nothing, so nothing else limits the stores that follow.
+    /// Notes a get whose failure goes to `to`, if that is a client that has left.
     #[cold]
     pub(super) fn note_failed_get(&self, to: ReplyTo, key: &[u8], error: UpstreamError) {
-        use UpstreamError::{Enqueued, Late, Overtaken, Shed, Skipped};
-        let is_shed = matches!(error, Shed | Late | Skipped | Overtaken | Enqueued);
         let is_final = matches!(
             to,
             ReplyTo::Client { .. } | ReplyTo::Frame(_) | ReplyTo::Key { .. } | ReplyTo::Line { .. }
         );
-        if is_shed
+        if error == UpstreamError::Shed
             && is_final
             && let Some(client) = self.client(to).and_then(|id| self.sessions.clients.get(id))
         {
-            // Such misses can begin most of a timeout before the first request expires.
-            let mut upstreams = self.servers.iter().map(|(_, upstream)| upstream);
-            if !self.common.writes.shed_gets.may_have_any() && upstreams.any(|one| one.falls_behind(self.now))
-            {
-                self.note_overload();
-            }
-            client.dropped_store.set(None);
             self.common.writes.shed_gets.note(client.from, key, self.now_us());
         }
     }
 
-    /// Notes the requests that have waited in vain for a server. Call it before their senders get the failures.
-    pub(super) fn note_expired(&mut self, server: ServerId) {
-        let expired = self
-            .servers
-            .get_mut(server)
-            .map(|upstream| upstream.take_expired());
-        for (asked, wire) in expired.into_iter().flatten() {
-            self.note_overload();
-            // The route of a pool with replicas gets the failure, and may still find the item.
-            if asked.op.is_get() && asked.attempt.pool == PoolId::NONE {
-                self.note_expired_get(asked, &wire);
+    /// Notes the gets that a server's queue has shed. Call it before their senders get the failures.
+    pub(super) fn note_shed(&mut self, server: ServerId) {
+        let shed = self.servers.get_mut(server).map(|upstream| upstream.take_shed());
+        for (asked, wire) in shed.into_iter().flatten() {
+            // The route of a pool with replicas gets the failure, and passes it on.
+            if asked.attempt.pool == PoolId::NONE {
+                self.note_shed_get(asked, &wire);
             }
         }
     }
 
-    fn note_expired_get(&self, asked: PendingRequest, wire: &[u8]) {
+    fn note_shed_get(&self, asked: PendingRequest, wire: &[u8]) {
         let is_clients = |place: usize| match asked.to {
             ReplyTo::Line { id, part } => {
                 (self.sessions.multigets.get(id)).is_some_and(|get| !get.has_call(part, place))
@@ -108,18 +90,18 @@ impl Core {
         if is_read { Errors::Shown } else { Errors::Unread }
     }
 
-    /// Whether this is the first store after a shed get of its key. A client that repeats its store means it.
+    /// Whether this is the first store after a shed get of its key. The client of that get has closed its connection, so it
+    /// stores on a new one. A connection that has read may have found the item after all, and stores an edit. A client that
+    /// repeats its store means it.
     fn follows_shed_get(&self, client: ClientId, request: &RequestRef<'_>) -> bool {
+        let Some(client) = self.sessions.clients.get(client) else {
+            return false;
+        };
+        let key = Some(cluster::spooky64(request.key));
         matches!(request.op, Op::Set | Op::Add)
-            && self
-                .common
-                .writes
-                .shed_gets
-                .take(request.from, request.key, self.now_us())
-            && self.sessions.clients.get(client).is_some_and(|client| {
-                let key = Some(cluster::spooky64(request.key));
-                client.dropped_store.replace(key) != key
-            })
+            && (self.common.writes.shed_gets).take(request.from, request.key, self.now_us())
+            && !client.has_read
+            && client.dropped_store.replace(key) != key
     }
 
     /// The server on this way at which a store of `client` would take the place of a get.
@@ -184,7 +166,6 @@ impl Core {
             return false;
         }
         self.common.writes.refused.forget(&self.clean_up.name_of(request));
-        self.note_overload();
         self.calls.worker.sheds_set.set(true);
         walk::begin(self, root, request, to, quiet);
         self.calls.worker.sheds_set.set(false);

@@ -464,7 +464,7 @@ tests:
         values: '0+100x20'
       - series: 'router_upstream_queued_total{cluster="main", instance="r:1", server="n1"}'
         values: '0+100x20'
-      - series: 'router_upstream_errors_total{cluster="main", instance="r:1", server="n1", error="late"}'
+      - series: 'router_upstream_delayed_total{cluster="main", instance="r:1", server="n1"}'
         values: '0+50x20'
       - series: 'router_upstream_replies_total{cluster="main", instance="r:1", server="n1", reply="hit"}'
         values: '0+50x20'
@@ -472,7 +472,7 @@ tests:
         values: '0+100x20'
       - series: 'router_upstream_queued_total{cluster="main", instance="r:1", server="n2"}'
         values: '0+100x20'
-      - series: 'router_upstream_errors_total{cluster="main", instance="r:1", server="n2", error="late"}'
+      - series: 'router_upstream_delayed_total{cluster="main", instance="r:1", server="n2"}'
         values: '0+100x20'
       - series: 'router_upstream_replies_total{cluster="main", instance="r:1", server="n2", reply="hit"}'
         values: '7x20'
@@ -488,7 +488,7 @@ tests:
           - exp_labels: { severity: critical, cluster: main, server: n1 }
             exp_annotations:
               summary: "Server n1 or its link is overloaded."
-              description: "50% of its requests wait in the router in vain."
+              description: "50% of its requests wait too long in the router."
               runbook_url: "ops/runbook/ServerOverloaded.md"
       - eval_time: 1m
         alertname: ClientsRefused

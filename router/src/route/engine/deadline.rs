@@ -1,5 +1,6 @@
 //! The deadline of every task. Each wait of a handle has a limit of its own, so only a bug can reach this one. Its
-//! client then gets an error, and the requests behind it go on.
+//! client then gets an error, and the requests behind it go on. A request may wait for any time at a server that answers,
+//! so the deadline counts from the end of the last backlog.
 
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ impl Deadlines {
         tasks.sort_by_key(|(_, began)| *began);
         let mut due = Due::default();
         for (id, began) in tasks {
-            match began.after(limit) <= now {
+            match began.after(limit) <= now && !worker.has_seen_backlog(limit) {
                 true => due.overdue.push(id),
                 false => due.lasting.push(id),
             }

@@ -117,6 +117,8 @@ pub(crate) struct WorkerContext {
     pub needs_half: bool,
     /// When a request last timed out, or found its server marked down.
     pub stall_seen_at: Cell<Option<Micros>>,
+    /// When requests last waited for long at a server that answers.
+    pub backlog_seen_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
     pub has_joined_line: Cell<bool>,
     /// What the configuration adds to the [deadline](super::deadline) of each task.
@@ -214,6 +216,11 @@ impl PartialOrd for Timer {
 }
 
 impl WorkerContext {
+    /// Whether a server has had a backlog within the last `span`.
+    pub(crate) fn has_seen_backlog(&self, span: Duration) -> bool {
+        (self.backlog_seen_at.get()).is_some_and(|at| self.now.get() < at.after(span))
+    }
+
     /// Whether a write that misses this replica holds its key there before it deletes it. A client that gets "not found" in
     /// place of an error relies on the delete.
     pub(crate) fn holds_first(&self, replica: &Server) -> bool {

@@ -102,13 +102,22 @@ impl Drop for Leader {
 impl CoalesceRoute {
     /// The reply to the same get that is under way, if there is one and no write has begun since.
     async fn join(&self, request: &OwnedRequest, cx: &TaskContext) -> Option<Reply> {
-        let stamp = self.stamps.of(&request.key, &self.flushes);
-        let found = self.under_way.borrow().get(&request.wire).cloned();
-        let shared = found.filter(|shared| shared.stamp == stamp)?;
-        shared.waiting.borrow_mut().push(cx.waker());
-        let reply =
-            std::future::poll_fn(|_| shared.reply.borrow().clone().map_or(Poll::Pending, Poll::Ready));
-        Some(reply.await)
+        loop {
+            let stamp = self.stamps.of(&request.key, &self.flushes);
+            let found = self.under_way.borrow().get(&request.wire).cloned();
+            let shared = found.filter(|shared| shared.stamp == stamp)?;
+            shared.waiting.borrow_mut().push(cx.waker());
+            let reply =
+                std::future::poll_fn(|_| shared.reply.borrow().clone().map_or(Poll::Pending, Poll::Ready));
+            match reply.await {
+                // The client of that get has left, and one of the others takes its place.
+                Reply::Failed {
+                    error: UpstreamError::Shed,
+                    ..
+                } => {}
+                reply => return Some(reply),
+            }
+        }
     }
 
     async fn read(self: Rc<Self>, request: Rc<OwnedRequest>, cx: TaskContext) -> Reply {

@@ -272,6 +272,7 @@ impl Core {
         let seq = Some(client.queue.newest());
         let may_wait = client.gets.begin_request(seq, &client.queue);
         let request = RequestRef::new(single, key, from);
+        client.has_read |= request.op.is_get();
         if !matches!(request.op, Op::Get | Op::Gets) {
             client.note_write(key, true);
         }

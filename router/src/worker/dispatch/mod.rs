@@ -50,6 +50,7 @@ impl Core {
     pub(crate) fn requests(&mut self, id: ClientId, input: &[u8]) -> ReadOutcome {
         let mut used = 0;
         if let Some(client) = self.sessions.clients.get_mut(id) {
+            client.heard_at = self.now;
             if client.waited_for_start.is_some() {
                 return self.requests_after_wait(id, input);
             }
@@ -230,6 +231,7 @@ impl Core {
         let may_wait = client.gets.begin_request(seq, &client.queue);
         let to = seq.map_or(ReplyTo::Discard, |seq| ReplyTo::Client { id, seq });
         let request = RequestRef::spelled(single, key, from, raw);
+        client.has_read |= request.op.is_get();
         if !matches!(single, KeyRequest::Get { touch: None, .. }) {
             note_for_repetition(client, single, key, raw);
         }

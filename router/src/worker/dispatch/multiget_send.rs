@@ -180,6 +180,7 @@ pub(super) fn open(core: &mut Core, client: ClientId, op: Op, cost: usize) -> Op
     let session = core.sessions.clients.get_mut(client)?;
     let seq = session.queue.reserve_reply_slot(cost);
     let from = session.from;
+    session.has_read = true;
     let may_wait = session.gets.begin_request(Some(seq), &session.queue);
     let retrieval = match core.sessions.spare_multigets.pop() {
         Some(mut retrieval) => {

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use protocol::RequestDecoder;
+use servers::clock::Micros;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -72,6 +73,15 @@ pub(crate) enum Wait {
     Long,
 }
 
+/// Whether a client still [waits for its replies](crate::worker::departures).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Presence {
+    Open,
+    /// The end of its stream does not mean that it has left.
+    MayHalfClose,
+    Left,
+}
+
 /// A connected client.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -115,6 +125,13 @@ pub(crate) struct Client {
     /// are still executed.
     pub hung_up: bool,
     pub departure: Departure,
+    pub presence: Presence,
+    /// When the router last took requests of the client, or went on reading them.
+    pub heard_at: Micros,
+    /// Whether the client has ever sent a get.
+    pub has_read: bool,
+    /// Whether the client has ever sent a write while it awaited other replies.
+    pub writes_behind_reads: bool,
     /// A hash of the client's address, for routes that choose a child by it.
     pub from: u64,
     /// Whether the client is another router, which may use the routers' own items.
@@ -125,7 +142,7 @@ pub(crate) struct Client {
     pub multiplexes: bool,
     /// The size that the servers expect of the reply to the client's last request.
     pub expected_bytes: usize,
-    /// The hash of the key whose store the router has dropped last, unless a get of the client was shed since.
+    /// The hash of the key whose store the router has dropped last.
     pub dropped_store: Cell<Option<u64>>,
     /// A key that the client has added and not deleted yet.
     pub lock: Option<Lock>,
@@ -162,6 +179,10 @@ impl Client {
             closing: false,
             hung_up: false,
             departure: Departure::default(),
+            presence: Presence::Open,
+            heard_at: Micros(0),
+            has_read: false,
+            writes_behind_reads: false,
             from,
             is_router: false,
             sender: None,
@@ -319,6 +340,7 @@ impl Client {
     #[inline]
     pub(crate) fn note_write(&mut self, key: &[u8], has_slot: bool) {
         if self.queue.len() > usize::from(has_slot) {
+            self.writes_behind_reads = true;
             let last = self.queue.newest().wrapping_sub(has_slot.into());
             self.dropped.note_write(last, key, &self.queue);
         }

@@ -1,7 +1,7 @@
-//! Remembers the gets that the router has shed under overload. This module does no I/O.
+//! Remembers the gets that the router has shed, because their clients gave up. This module does no I/O.
 //!
-//! The client takes such a get for a miss, and stores the key. The item is usually still there, so the store would only
-//! displace another get. Clients with pools send it on another connection, so all workers share these notes.
+//! Many clients take a timeout for a miss, and store the key. The item is usually still there, so the store would only
+//! displace another get. It comes on another connection, so all workers share these notes.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -50,10 +50,6 @@ impl ShedGets {
         self.until_us.load(Relaxed) != 0
     }
 
-    pub(crate) fn note_overload(&self, now_us: u64) {
-        self.until_us.store(now_us + LASTS_US, Relaxed);
-    }
-
     fn is_overloaded(&self, now_us: u64) -> bool {
         let until_us = self.until_us.load(Relaxed);
         if (1..=now_us).contains(&until_us) {
@@ -62,20 +58,19 @@ impl ShedGets {
         now_us < until_us
     }
 
-    /// Notes that the client at the address `from` got no answer for `key`, if the router is overloaded.
+    /// Notes that the client at the address `from` got no answer for `key`.
     pub(crate) fn note(&self, from: u64, key: &[u8], now_us: u64) {
-        if self.is_overloaded(now_us) {
-            let slots = self
-                .slots
-                .get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
-            let (mut slot, hash) = locate(slots, from, key);
-            let until_us = now_us + LASTS_US;
-            let is_beside = slot.hash == hash && until_us < slot.until_us + SIDE_BY_SIDE_US;
-            let count = if is_beside { slot.count + 1 } else { 1 };
-            slot.hash = hash;
-            slot.until_us = until_us;
-            slot.count = count.min(SIDE_BY_SIDE_MAX);
-        }
+        let until_us = now_us + LASTS_US;
+        self.until_us.store(until_us, Relaxed);
+        let slots = self
+            .slots
+            .get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
+        let (mut slot, hash) = locate(slots, from, key);
+        let is_beside = slot.hash == hash && until_us < slot.until_us + SIDE_BY_SIDE_US;
+        let count = if is_beside { slot.count + 1 } else { 1 };
+        slot.hash = hash;
+        slot.until_us = until_us;
+        slot.count = count.min(SIDE_BY_SIDE_MAX);
     }
 
     /// Whether a store follows a shed get. Each get counts for at most one store.
@@ -100,10 +95,8 @@ mod tests {
     #[test]
     fn each_shed_get_counts_for_one_store_of_its_key_from_its_address() {
         let shed = ShedGets::default();
-        shed.note(7, b"early", 1);
-        shed.note_overload(2);
         (0..2).for_each(|_| shed.note(7, b"k", 3));
-        assert!(!shed.take(7, b"early", 4) && !shed.take(8, b"k", 4) && !shed.take(7, b"other", 4));
+        assert!(!shed.take(8, b"k", 4) && !shed.take(7, b"other", 4));
         assert_eq!([(); 3].map(|()| shed.take(7, b"k", 4)), [true, true, false]);
     }
 
@@ -111,7 +104,6 @@ mod tests {
     fn gets_that_are_shed_one_after_the_other_do_not_add_up() {
         let shed = ShedGets::default();
         let end = 4 * SIDE_BY_SIDE_US;
-        shed.note_overload(0);
         (0..=4).for_each(|number| shed.note(7, b"k", number * SIDE_BY_SIDE_US));
         assert_eq!([(); 2].map(|()| shed.take(7, b"k", end)), [true, false]);
     }
@@ -119,9 +111,8 @@ mod tests {
     #[test]
     fn a_shed_get_is_forgotten_after_a_few_seconds() {
         let shed = ShedGets::default();
-        shed.note_overload(0);
         shed.note(7, b"k", 0);
-        shed.note_overload(LASTS_US - 1);
+        shed.note(7, b"other", LASTS_US - 1);
         assert!(!shed.take(7, b"k", LASTS_US) && shed.may_have_any());
         assert!(!shed.take(7, b"k", 2 * LASTS_US) && !shed.may_have_any());
     }

@@ -146,7 +146,7 @@ groups:
           runbook_url: ops/runbook/RequestsFail.md
       - alert: ServerOverloaded
         expr: |
-          sum by (cluster, server) (rate(router_upstream_errors_total{error="late"}[1m]))
+          sum by (cluster, server) (rate(router_upstream_delayed_total[1m]))
             / sum by (cluster, server) (rate(router_upstream_requests_total[1m])) > 0.01
             and sum by (cluster, server) (rate(router_upstream_queued_total[1m])) > 0
             and sum by (cluster, server) (rate(router_upstream_replies_total[1m])) > 0
@@ -154,7 +154,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Server {{ $labels.server }} or its link is overloaded."
-          description: "{{ $value | humanizePercentage }} of its requests wait in the router in vain."
+          description: "{{ $value | humanizePercentage }} of its requests wait too long in the router."
           runbook_url: ops/runbook/ServerOverloaded.md
       - alert: ClientsRefused
         expr: sum by (cluster, instance) (rate(router_client_connections_rejected_total[1m])) > 0

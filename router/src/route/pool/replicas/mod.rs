@@ -36,6 +36,7 @@ mod votes;
 
 mod owners;
 
+mod get_deadline;
 mod holds;
 
 mod missed;

@@ -459,7 +459,7 @@ impl Reads {
         if !search.has_missed
             && cx.request.counts_as_get()
             && !cx.explains
-            && waiting_gets::awaits_lease(owners, cx.request)
+            && waiting_gets::awaits_lease(owners, cx.request, cx.worker)
         {
             cx.memo = waiting_gets::FOR_LEASE;
             return Step::Task;

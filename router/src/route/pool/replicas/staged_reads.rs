@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use protocol::internal::stage::{Answer, LEASE_TTL, Step};
 
+use super::get_deadline::GetDeadline;
 use super::member::Member;
 use crate::route::engine::TaskContext;
 use crate::wire::reply::Reply;
@@ -34,9 +35,7 @@ pub(super) async fn read(
     cx: &TaskContext,
 ) -> Sighting {
     // The writer waits for one timeout, and then for the other routers. The lease of a dead one has ended by then.
-    let deadline = cx
-        .now()
-        .after(LEASE_TTL.max(2 * member.server.server_timeout) + PAUSE_MAX);
+    let deadline = GetDeadline::new(LEASE_TTL.max(2 * member.server.server_timeout) + PAUSE_MAX, cx);
     let steps = Steps::of(request);
     let command = &request.wire;
     let mut seen = None;
@@ -71,7 +70,7 @@ pub(super) async fn read(
                     cx.sleep(pause).await;
                 }
                 pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                is_last = cx.now() >= deadline;
+                is_last = deadline.has_passed(cx);
                 if !member.may_read(&request.key) {
                     break (Reply::nothing(request), true);
                 }

@@ -4,8 +4,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal};
+use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal, has_read_lease};
 
+use super::get_deadline::GetDeadline;
 use super::lease::is_taken_at;
 use super::member::Member;
 use super::owners::Owners;
@@ -37,6 +38,12 @@ pub(super) fn awaits_outage(owners: &Owners, request: &RequestRef<'_>, worker: &
     let holders = owners.in_order(request.key, request.hashed).holders;
     renewal_deadline(owners.ledger(), worker).is_some()
         || holders.iter().any(|holder| holder.is_held(request.key))
+        || holders.iter().all(|holder| is_lease_delayed(holder, worker))
+}
+
+/// Whether the read lease has ended, probably because its renewal waits behind the replies to clients.
+fn is_lease_delayed(holder: &Member, worker: &WorkerContext) -> bool {
+    worker.has_seen_backlog(holder.server.server_timeout) && !has_read_lease(&holder.ledger, &holder.account)
 }
 
 /// Reads through `route` again when that wait is over. `last` is the result of the first read, if it was sent.
@@ -47,9 +54,9 @@ pub(super) async fn after_outage(
     request: &Rc<OwnedRequest>,
     cx: &TaskContext,
 ) -> Reply {
-    let deadline = cx.now().after(WAIT_AFTER_PAUSE);
+    let deadline = GetDeadline::new(WAIT_AFTER_PAUSE, cx);
     while awaits_outage(owners, &request.into(), cx.worker()) {
-        if cx.now() >= deadline {
+        if deadline.has_passed(cx) {
             return last.unwrap_or_else(|| owners.members[0].unreadable());
         }
         cx.sleep(PAUSE_MIN).await;
@@ -60,11 +67,13 @@ pub(super) async fn after_outage(
     }
 }
 
-/// Whether the read leases of all owners have just ended.
+/// Whether the read leases of all owners have just ended, or are delayed.
 #[cold]
-pub(super) fn awaits_lease(owners: &Owners, request: &RequestRef<'_>) -> bool {
+pub(super) fn awaits_lease(owners: &Owners, request: &RequestRef<'_>, worker: &WorkerContext) -> bool {
     let holders = owners.in_order(request.key, request.hashed).holders;
-    holders.iter().all(|holder| awaits_renewal(&holder.account))
+    holders
+        .iter()
+        .all(|holder| awaits_renewal(&holder.account) || is_lease_delayed(holder, worker))
         && !host::without(host::Rule::GetsAwaitStalls)
 }
 
@@ -76,9 +85,9 @@ pub(super) async fn after_renewal(
     request: &Rc<OwnedRequest>,
     cx: &TaskContext,
 ) -> Reply {
-    let deadline = cx.now().after(RENEWAL_LATE_MAX);
-    while awaits_lease(owners, &request.into()) {
-        if cx.now() >= deadline {
+    let deadline = GetDeadline::new(RENEWAL_LATE_MAX.max(owners.members[0].server.server_timeout), cx);
+    while awaits_lease(owners, &request.into(), cx.worker()) {
+        if deadline.has_passed(cx) {
             return failure.unwrap_or_else(|| owners.members[0].unreadable());
         }
         cx.sleep(PAUSE_MIN).await;
@@ -105,7 +114,7 @@ pub(super) async fn after_write(
         return Reply::nothing(request);
     };
     // The write waits for one timeout, and then for the other routers.
-    let deadline = cx.now().after(2 * member.server.server_timeout);
+    let deadline = GetDeadline::new(2 * member.server.server_timeout, cx);
     let again = Rc::new(request.repeated());
     let mut pause = if owners.are_members {
         MEMBERS_PAUSE_MIN
@@ -125,7 +134,7 @@ pub(super) async fn after_write(
             Some(is_taken) if found.reply.is_miss() && !found.is_final => is_taken.await == Some(true),
             _ => false,
         };
-        if !may_come || cx.now() >= deadline {
+        if !may_come || deadline.has_passed(cx) {
             break;
         }
         cx.sleep(pause).await;
