@@ -135,25 +135,29 @@ fn a_lock_that_a_pending_delete_will_remove_is_not_granted() {
 #[test]
 #[ignore = "slow without optimisation"]
 fn a_delete_that_is_confirmed_late_is_not_sent_again() {
-    let shared = |without: Option<Rule>, server_kind| {
+    let shared = |without: Option<Rule>, server_kind, delay_ms: u32| {
         let cluster = Cluster {
             server_kind,
             servers: 1,
             ..cluster(2, 1)
         };
-        in_cluster_without(without, cluster, async |world| {
+        in_cluster_without(without, cluster, async move |world| {
             // The second router gets its replies when the first one has no pending delete any more.
             let slows = async {
                 sleep(SECOND).await;
-                (world.machine(Process::Server(0))).set_link(world.routers[1].machine, Link::Slow(200 * MS));
+                (world.machine(Process::Server(0)))
+                    .set_link(world.routers[1].machine, Link::Slow(delay_ms * MS));
             };
             tokio::join!(biased; shared_locks(&world), slows).0
         })
     };
-    for server_kind in [ServerKind::Node, ServerKind::Memcached] {
-        assert_eq!(shared(None, server_kind), 0);
-        assert!(shared(Some(Rule::LateRepliesEndDeletes), server_kind) > 0);
-    }
+    let with_each_delay = |without| {
+        [ServerKind::Node, ServerKind::Memcached].map(|server_kind| {
+            [50, 100, 150, 200, 250].map(|delay_ms| shared(without, server_kind, delay_ms))
+        })
+    };
+    assert_eq!(with_each_delay(None), [[0; 5]; 2]);
+    assert_ne!(with_each_delay(Some(Rule::LateRepliesEndDeletes)), [[0; 5]; 2]);
 }
 
 /// Clients count while both servers stall. Returns how many counters have fallen or vanished.

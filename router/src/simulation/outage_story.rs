@@ -75,9 +75,8 @@ async fn happen(site: &Site, users: &Users, outage: Outage, all: &[usize]) {
         } => {
             users.may_victim_miss.set(lasts > BRIDGED_MAX || times > 1);
             for _ in 0..times {
-                users.is_victim_cut_off.set(true);
+                users.cut_ends_at.set(elapsed() + lasts);
                 site.cut((one, others), links, sleep(lasts)).await;
-                users.is_victim_cut_off.set(false);
                 sleep(gap).await;
             }
         }

@@ -1,4 +1,5 @@
 //! The tests that run short outages of one member from seeds. They take `SEEDS`, `TRACE` and `WITHOUT` like the others.
+//! `TIMING` runs the plan of a seed with the clients and the network of another one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -37,7 +38,9 @@ fn run(plan: &OutagePlan, without: Option<String>, prints_traffic: bool) -> (Ver
 
 fn check_seeds(seeds: Range<u64>) {
     let trace = env::var("TRACE").ok().filter(|_| seeds.clone().count() == 1);
-    let results = side_by_side(seeds.clone().map(OutagePlan::draw), |plan| {
+    let timing = env::var("TIMING").ok().map(|seed| seed.parse().expect("a seed"));
+    let results = side_by_side(seeds.clone().map(OutagePlan::draw), |mut plan| {
+        plan.seed = timing.unwrap_or(plan.seed);
         let without = env::var("WITHOUT").ok();
         if let Some(trace) = &trace {
             Runner::with_logs(|| run(&plan, without.clone(), trace != "logs").0);
@@ -90,7 +93,9 @@ fn broken_promises(seed: u64) -> Vec<String> {
         };
         let mut broken = run(&plan, None, false).0.broken;
         broken.retain(|finding, _| !finding.is_bound());
-        broken.into_values()
+        broken
+            .into_values()
+            .map(move |how| format!("timing {timing}: {how}"))
     });
     broken.into_iter().flatten().collect()
 }

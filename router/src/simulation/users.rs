@@ -61,7 +61,8 @@ pub(super) struct Users {
     pub are_working: Cell<bool>,
     /// Whether gets at the victim may miss, because its outage outlasts their wait.
     pub may_victim_miss: Cell<bool>,
-    pub is_victim_cut_off: Cell<bool>,
+    /// The end of the last cut that has begun.
+    pub cut_ends_at: Cell<Duration>,
     /// Whether the cluster promises nothing in this outage.
     pub lack_majority: Cell<bool>,
     /// The keys of the locks and counters that the victim is writing.
@@ -83,7 +84,7 @@ impl Users {
             victim,
             are_working: Cell::new(true),
             may_victim_miss: Cell::new(false),
-            is_victim_cut_off: Cell::new(false),
+            cut_ends_at: Cell::default(),
             lack_majority: Cell::new(false),
             victims_writes: RefCell::default(),
             sessions: RefCell::default(),
@@ -256,8 +257,9 @@ impl Users {
         } else {
             format!("add {key} 0 0 1\r\nx\r\n")
         };
-        let was_cut_off = client.router == self.victim && self.is_victim_cut_off.get();
+        let began = elapsed();
         let reply = self.ask(client, &key, request).await;
+        let was_cut_off = client.router == self.victim && began < self.cut_ends_at.get();
         let lock = &mut self.locks.borrow_mut()[place];
         match reply.as_str() {
             _ if lock.key != key => {}
@@ -267,7 +269,10 @@ impl Users {
                 *self.excuses.borrow_mut().entry(Limit::SavedDelete).or_default() += 1;
             }
             "STORED" | "NOT_FOUND" => {
-                let what = format!("has a holder, but router {} says {reply}", client.router);
+                let what = format!(
+                    "has a holder, but router {} says {reply}, asked at {began:?}",
+                    client.router
+                );
                 self.harm(Broken::LockGivenTwice, &key, &what);
                 *lock = self.new_lock();
             }
