@@ -408,7 +408,14 @@ fn items_and_slabs_of_a_router_are_those_of_its_servers() {
             here.map(|(_, value)| value.parse::<u64>().expect("a number"))
                 .sum()
         };
-        assert_eq!(of(&mut client, "items", ":number"), 60, "{program:?}");
+        // Each memcached also gets the item with the routers' counter.
+        let expected = if program.is_stock() { 63 } else { 60 };
+        eventually(Duration::from_secs(30), "all items are counted", || {
+            let items = of(&mut client, "items", ":number");
+            (items == expected)
+                .then_some(())
+                .ok_or(format!("{program:?}: {items}"))
+        });
         assert!(of(&mut client, "slabs", ":used_chunks") >= 60, "{program:?}");
         assert!(client.stats("sizes").keys().all(|name| !name.is_empty()));
         // With one server down, the statistics still cover the remaining servers.

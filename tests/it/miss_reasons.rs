@@ -182,7 +182,10 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
     servers[1] = Process::restart_node(servers[1].addr());
     eventually(TIMEOUT, "n1 is read again", || {
         let status = hearth(&second, "status");
-        status.contains("All is well").then_some(()).ok_or(status)
+        status
+            .contains("No problem was found")
+            .then_some(())
+            .ok_or(status)
     });
     assert_eq!(there.read(&users, "node_cold"), lost);
     expect_price(&first, "n1 restarted empty", lost);

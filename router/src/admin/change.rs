@@ -406,8 +406,8 @@ impl Reach {
     fn note(self, pool: &str) -> Option<String> {
         (self == Self::OnlyThisOfSeveral).then(|| {
             format!(
-                "only this router has changed the servers of pool {pool}: send the same request to every other router that uses the \
-                 pool. Until then they write to other servers, and clients may read stale values"
+                "only this router has changed the servers of pool {pool}. If other routers use the pool, give them the same \
+                 list. Until then they write to other servers, and clients may read stale values"
             )
         })
     }

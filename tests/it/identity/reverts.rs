@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -50,6 +51,15 @@ fn stop(mut process: Process) {
         Signal::TERM
     });
     process.wait(TIMEOUT);
+    // memcached discards its memory file if it starts in the second of its stop.
+    let stopped_at = unix_seconds();
+    until("the next second begins", || unix_seconds() > stopped_at);
+}
+
+#[expect(clippy::disallowed_methods, reason = "memcached reads this clock")]
+fn unix_seconds() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    since_epoch.expect("the clock is set").as_secs()
 }
 
 fn router(server: SocketAddr, state: &Path, more: &[&str]) -> Process {
