@@ -1,15 +1,20 @@
 //! Clients that give up on a write while another member is paused.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use tests::client::Client;
 use tests::eventually;
 
 use super::site::{KEYS, Site, TIMEOUT};
 
+/// Far beyond the 0.25 s after which a closed connection shows that its client has given up.
+const PAUSE: Duration = Duration::from_secs(2);
+
 #[test]
 fn increments_that_wait_long_after_their_client_has_closed_are_dropped_and_a_set_is_not() {
     let site = Site::warm(&[1, 2, 3]);
-    // Only a key with a replica on the paused machine makes its client wait, for at least one server timeout.
+    // Only a key with a replica on the paused machine makes its client wait.
     let mut third = Client::behind_router(site.server(3));
     let key = (0..KEYS)
         .map(|key| format!("key:{key}"))
@@ -21,8 +26,11 @@ fn increments_that_wait_long_after_their_client_has_closed_are_dropped_and_a_set
         "incr {key} 1\r\nincr {key} 1\r\nset other 0 0 1\r\n1\r\n"
     ));
     client.finish_sending();
-    let replies = [(); 3].map(|()| client.read_line());
+    client.stream().set_read_timeout(Some(PAUSE)).unwrap();
+    assert!(client.try_read_line().is_err(), "the paused replica is awaited");
     site.running[&3].signal(Signal::CONT);
+    client.stream().set_read_timeout(Some(TIMEOUT)).unwrap();
+    let replies = [(); 3].map(|()| client.read_line());
     assert!(
         replies[..2].iter().all(|reply| reply.starts_with("SERVER_ERROR")),
         "{replies:?}"
