@@ -13,7 +13,7 @@ pub(crate) struct RouterCounters(Mutex<BTreeMap<Box<[u8]>, u64>>);
 
 impl RouterCounters {
     /// Adds `step` to a counter, and returns its value. It wraps around as with `incr`. A new counter gets the result
-    /// of `draw` as its upper half, by which routers tell it from earlier ones of that name.
+    /// of `draw` as its upper half, so that routers can distinguish it from earlier counters of that name.
     pub(crate) fn raise(&self, name: Box<[u8]>, step: u64, draw: impl FnOnce() -> u32) -> u64 {
         let mut counters = self.0.lock();
         if counters.len() >= COUNTERS_MAX && !counters.contains_key(&name) {

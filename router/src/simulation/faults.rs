@@ -28,7 +28,7 @@ const SENT_WITHIN: Duration = Duration::from_secs(3);
 /// A router has saved its state within this time after its disk works again.
 const CATCHES_UP_WITHIN: Duration = Duration::from_millis(1500);
 
-/// How long a virtual machine stands still while it is reverted.
+/// How long a virtual machine is paused while it is reverted.
 const REVERTS_WITHIN: Duration = Duration::from_millis(200);
 
 /// The default of `--replica-read-lease`.

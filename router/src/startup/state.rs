@@ -66,7 +66,7 @@ pub(crate) fn planned(options: &Options) -> Option<PathBuf> {
     Places::of_this_process(&address).ok()?.if_writable()
 }
 
-/// Takes the directory from its previous router. Its state is dropped if it is about other servers, because nobody has
+/// Takes the directory from its previous router. Its state is dropped if it is about other servers, because no operator has
 /// asked for a migration from them, and they may belong to another application by now.
 pub(super) fn enter(
     state: &DefaultState,

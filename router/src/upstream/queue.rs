@@ -268,8 +268,8 @@ impl<T> Queue<T> {
         removed
     }
 
-    /// Removes the requests at the front of each lane for which `is_over` holds. It is also told whether their client has
-    /// left. No client is deferred afterwards.
+    /// Removes the requests at the front of each lane for which `is_over` holds. Its second argument is whether the request's
+    /// client has left. No client is deferred afterwards.
     pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>, bool) -> bool) -> Vec<Waiting<T>> {
         let mut expired = Vec::new();
         let deferred = std::mem::take(&mut self.deferred);

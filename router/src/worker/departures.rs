@@ -54,7 +54,7 @@ impl Core {
         {
             Ok(Read::Pending) => {}
             Ok(Read::Eof) => self.note_end_of_stream(id),
-            // The end has come with further requests, and nobody knows when.
+            // Further requests came before the close, so the time between the last one and the close is unknown.
             Ok(Read::Full(length) | Read::Drained(length)) => {
                 self.sessions.counters.bytes_read.add(length as u64);
                 client.input.extend_from_slice(&scratch[..length]);

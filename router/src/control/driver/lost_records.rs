@@ -28,7 +28,7 @@ impl Driver {
         !self.passed_pools().is_empty()
     }
 
-    /// Gives the other routers one session's time to write the newer records back. After that, nobody knows which
+    /// Gives the other routers one session's time to write the newer records back. After that, no record shows which
     /// servers have missed writes, so all keys of these pools are deleted.
     pub(super) fn observe_lost_records(&mut self) {
         if self.has_served {
