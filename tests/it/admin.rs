@@ -1,7 +1,7 @@
 //! Access control of the admin port: it accepts requests from operators and rejects those from foreign web
 //! pages.
 
-use std::{fs, time::Duration};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use tests::{
     client::Client,
@@ -22,6 +22,18 @@ fn router(admin: &[&str]) -> Process {
 /// A `POST /topology` body that moves the pool to another server that does not exist.
 const MOVE: &str = r#"{"servers": ["n0=127.0.0.1:2"], "force": true}"#;
 
+/// Paths that only other routers call, so that the manual does not list them.
+const BETWEEN_ROUTERS: [&str; 8] = [
+    "/coordinator/records",
+    "/history/recorded",
+    "/history/step",
+    "/store",
+    "/store/session",
+    "/store/session/renew",
+    "/store/swap",
+    "/store/watch",
+];
+
 /// The `code` of an error.
 #[track_caller]
 fn code(body: &str) -> String {
@@ -32,10 +44,18 @@ fn code(body: &str) -> String {
 #[test]
 fn every_error_has_a_code() {
     let router = router(&["--admin", "127.0.0.1:0"]);
-    let routes = include_str!("../surface/routes.txt").lines();
-    let paths = routes.filter_map(|line| line.split(' ').find(|word| word.starts_with('/')));
+    let manual = include_str!("../../docs/reference/admin-api.md");
+    let routes = manual
+        .split('`')
+        .filter_map(|code| code.strip_prefix("GET ").or(code.strip_prefix("POST ")));
+    let paths: BTreeSet<&str> = routes
+        .filter_map(|route| route.split('?').next())
+        .chain(BETWEEN_ROUTERS)
+        .collect();
     // These answer probes in plain text, or end the router.
-    let paths = paths.filter(|path| !["/readyz", "/drain", "/leave"].contains(path));
+    let paths = paths
+        .into_iter()
+        .filter(|path| !["/readyz", "/drain"].contains(path));
     let mut errors = 0;
     for path in paths.chain(["/nothing"]) {
         for (method, body) in [("GET", ""), ("POST", "{"), ("POST", "{}"), ("PUT", "")] {

@@ -103,7 +103,6 @@ mod staleness;
 mod stalled_connections;
 mod stalls;
 mod stored_data;
-mod surface;
 mod system_names;
 mod systemd_and_compose;
 mod targets;

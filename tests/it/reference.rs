@@ -18,14 +18,11 @@ use tempfile::TempDir;
 use tests::{
     client::Client,
     eventually,
-    process::{Process, Program},
+    process::{Process, Program, run_to_end},
     scrape,
 };
 
-use crate::{
-    manual::{pages, root},
-    surface::has_flag,
-};
+use crate::manual::{pages, root};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
@@ -56,6 +53,15 @@ const LATE_METRICS: [&str; 5] = [
 
 /// Compares a page of the reference with `text`, or writes it.
 #[track_caller]
+/// Whether the router recognises the flag, which its help may hide.
+fn router_accepts(flag: &str) -> bool {
+    // Some of these may count as values of the flag. The next one ends the router with a usage error.
+    let mut words = vec![flag];
+    words.extend(["--no-such-flag"; 4]);
+    let (_, _, errors) = run_to_end(Program::Router, &words);
+    !errors.contains(&format!("unexpected argument '{flag}'"))
+}
+
 fn assert_page(name: &str, text: &str) {
     let path = root().join(format!("docs/reference/{name}.md"));
     if env::var_os("HEARTH_WRITE_REFERENCE").is_some() {
@@ -354,7 +360,7 @@ fn every_option_of_the_manual_exists_under_that_name() {
                 let exists = options_of(help).any(|known| known == option)
                     || (code.starts_with('-') && OF_OTHER_PROGRAMS.contains(&option))
                     // The help hides most of mcrouter's options.
-                    || (page.ends_with("from-mcrouter.md") && has_flag(Program::Router, option));
+                    || (page.ends_with("from-mcrouter.md") && router_accepts(option));
                 if !exists {
                     wrong.push(format!("{}: {option} in `{code}`", page.display()));
                 }

@@ -1,6 +1,11 @@
 //! `helm upgrade --reuse-values` renders today's chart with the values of an earlier release in place of `values.yaml`.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use tempfile::TempDir;
 use tests::prometheus::ops;
@@ -10,6 +15,38 @@ const SETTINGS: [&str; 3] = [
     "monitoring.podMonitor=true,monitoring.alerts=true,monitoring.dashboards=true,router.warmFrom={old:11211}",
     "router.replicated=true,coordinator.etcd=etcd://etcd:2379,adminSecret=mine,ipv6=false",
 ];
+
+/// The `values.yaml` of earlier releases.
+fn stored_values() -> impl Iterator<Item = PathBuf> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("stored/chart-values");
+    let files = fs::read_dir(directory).expect("the stored values");
+    files.map(|file| file.expect("a file").path())
+}
+
+/// The dotted path of each key in a `values.yaml`, which is indented by two spaces per level.
+fn keys(file: &Path) -> BTreeSet<String> {
+    let text = fs::read_to_string(file).expect("a file of values");
+    let mut found = BTreeSet::new();
+    let mut path = Vec::new();
+    let settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    for (key, _) in settings.filter_map(|line| line.split_once(':')) {
+        path.truncate((key.len() - key.trim_start().len()) / 2);
+        path.push(key.trim_start());
+        found.insert(path.join("."));
+    }
+    found
+}
+
+#[test]
+fn the_chart_knows_all_stored_values() {
+    let known = keys(&ops().join("helm/hearth/values.yaml"));
+    assert!(known.contains("router.service.port"), "{known:#?}");
+    for file in stored_values() {
+        let stored = keys(&file);
+        let unknown = Vec::from_iter(stored.difference(&known));
+        assert!(unknown.is_empty(), "{file:?}: {unknown:?}");
+    }
+}
 
 fn has_helm() -> bool {
     let is_installed = Command::new("helm").arg("version").output().is_ok();
@@ -38,11 +75,9 @@ fn the_values_of_each_release_render_the_same_objects_as_the_defaults() {
     let copy = directory.path().join("hearth");
     let copied = Command::new("cp").arg("-RL").arg(&chart).arg(&copy).status();
     assert!(copied.expect("cp starts").success());
-    let saved = Path::new(env!("CARGO_MANIFEST_DIR")).join("surface/values");
     for settings in SETTINGS {
         let expected = render(&chart, settings);
-        for file in fs::read_dir(&saved).expect("the saved values") {
-            let file = file.expect("a file").path();
+        for file in stored_values() {
             fs::copy(&file, copy.join("values.yaml")).expect("a copy");
             let rendered = render(&copy, settings);
             let difference = rendered.lines().zip(expected.lines()).find(|(a, b)| a != b);
