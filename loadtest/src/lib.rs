@@ -43,7 +43,3 @@ pub mod live;
 pub mod command;
 
 pub mod cli;
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::runner as conduct;

@@ -17,12 +17,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::clock;
 use crate::former;
 use crate::measure::metrics::{METRICS, View};
-use crate::measure::outcome::Outcome;
 use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds, short_count, whole};
 use crate::report::page;
 use crate::report::table::wrapped;
-use crate::runner::{Observer, Progress, Snapshot};
+use crate::runner::{Observer, Progress};
 
 /// The live page's data is kept up to date for this long after the last HTTP request.
 const ATTENTION: Duration = Duration::from_secs(5);
@@ -237,11 +236,7 @@ impl Observer for Live {
         clock::unix_now().saturating_sub(asked) < ATTENTION
     }
 
-    fn outcome(&self, so_far: Outcome) {
-        self.snapshot(Snapshot(former::sentences::read(&so_far)));
-    }
-
-    fn snapshot(&self, Snapshot(so_far): Snapshot) {
+    fn outcome(&self, so_far: RunResult) {
         if let Some(mut outcome) = self.page.as_ref().and_then(|page| page.outcome.lock().ok()) {
             *outcome = Some(Arc::new(so_far));
         }

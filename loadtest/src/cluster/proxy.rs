@@ -45,7 +45,6 @@ pub struct Proxy {
     /// The relay's listening address, which clients connect to.
     pub address: SocketAddr,
     passage: watch::Sender<Passage>,
-    target: watch::Sender<SocketAddr>,
     _stop: mpsc::Sender<()>,
 }
 
@@ -56,18 +55,16 @@ impl Proxy {
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let (passage, passages) = watch::channel(Passage::Open);
-        let (target, targets) = watch::channel(target);
         let (stop, stopped) = mpsc::channel(1);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         std::thread::Builder::new()
             .name(format!("relay {}", address.port()))
-            .spawn(move || runtime.block_on(relay(listener, passages, targets, stopped)))?;
+            .spawn(move || runtime.block_on(relay(listener, passages, target, stopped)))?;
         Ok(Self {
             address,
             passage,
-            target,
             _stop: stop,
         })
     }
@@ -75,17 +72,12 @@ impl Proxy {
     pub fn set(&self, passage: Passage) {
         self.passage.send_replace(passage);
     }
-
-    /// Forwards new connections to `target` from now on.
-    pub fn set_target(&self, target: SocketAddr) {
-        self.target.send_replace(target);
-    }
 }
 
 async fn relay(
     listener: std::net::TcpListener,
     passages: watch::Receiver<Passage>,
-    targets: watch::Receiver<SocketAddr>,
+    target: SocketAddr,
     mut stopped: mpsc::Receiver<()>,
 ) {
     let listener = match TcpListener::from_std(listener) {
@@ -102,7 +94,7 @@ async fn relay(
             _ = stopped.recv() => return,
             accepted = listener.accept() => match accepted {
                 Ok((client, _)) => {
-                    connections.spawn(connection(client, passages.clone(), targets.clone()));
+                    connections.spawn(connection(client, passages.clone(), target));
                 }
                 Err(error) => tracing::warn!(%error, "a relay could not accept"),
             },
@@ -112,12 +104,7 @@ async fn relay(
 }
 
 /// Relays one client connection until either side closes it.
-async fn connection(
-    client: TcpStream,
-    passages: watch::Receiver<Passage>,
-    targets: watch::Receiver<SocketAddr>,
-) {
-    let target = *targets.borrow();
+async fn connection(client: TcpStream, passages: watch::Receiver<Passage>, target: SocketAddr) {
     // If the node is down, reset the client's connection at once. That is the closest a relay can get to
     // refusing it.
     let Ok(node) = TcpStream::connect(target).await else {

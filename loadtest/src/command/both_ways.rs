@@ -60,7 +60,7 @@ fn both() -> Result<Exit, Exit> {
     }
     let outcomes = [0, 1].map(|group: usize| &groups[group].runs[0]);
     let [usual, ours] = outcomes.map(|run| terminal_chart::lost(run));
-    let mut comparison = Comparison::of_runs(&groups);
+    let mut comparison = Comparison::of(&groups);
     "A server joins a warm cluster, and one leaves".clone_into(&mut comparison.title);
     let sentences = [("Adding", "join"), ("Removing", "leave")].map(|(change, phase)| {
         let [usual, ours] = outcomes.map(|outcome| count(lost_in(outcome, phase)));
@@ -75,11 +75,7 @@ fn both() -> Result<Exit, Exit> {
     ));
     let [usual_windows, our_windows] = outcomes.map(windows_after_join);
     let caption = caption(&usual_windows, &our_windows);
-    report::write(
-        &directory.report_html(),
-        &page::of_comparison(&groups, &comparison),
-    )
-    .map_err(failed)?;
+    report::write(&directory.report_html(), &page::comparison(&groups, &comparison)).map_err(failed)?;
     let printed = super::print(&format!(
         "\n{}{}{}\n\nYour own change: {command} resize --from 5 --to 3\nreport: {}\n",
         terminal_chart::titled("Hit rate", &[(WAYS[0].0, outcomes[0])], (WAYS[1].0, outcomes[1])),

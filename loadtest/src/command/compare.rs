@@ -7,7 +7,7 @@ use super::refuse;
 use crate::exit::Exit;
 use crate::report::compare::{Comparison, Runs, violations};
 use crate::report::table::wrapped;
-use crate::report::{page, read_result, write};
+use crate::report::{page, read, write};
 
 /// The arguments of `loadtest compare`.
 #[derive(Debug, Clone, clap::Args)]
@@ -38,7 +38,7 @@ pub fn main(args: &CompareArgs) -> Exit {
             true => vec![paths.as_str()],
             false => paths.split(',').collect(),
         };
-        let runs = all.iter().map(|path| read_result(Path::new(path)));
+        let runs = all.iter().map(|path| read(Path::new(path)));
         Ok(Runs {
             name: Path::new(all[0])
                 .file_name()
@@ -56,7 +56,7 @@ pub fn main(args: &CompareArgs) -> Exit {
             shorten(&mut groups);
             conclude(
                 &groups,
-                &Comparison::of_runs(&groups),
+                &Comparison::of(&groups),
                 &args.fail_on,
                 args.out.as_deref(),
                 super::print,
@@ -100,7 +100,7 @@ pub(super) fn conclude(
     out: Option<&Path>,
     print: impl Fn(&str) -> Exit,
 ) -> Exit {
-    let mut text = comparison.text_of_runs(groups);
+    let mut text = comparison.text(groups);
     let worse: Result<Vec<_>, String> = fail_on
         .iter()
         .map(|wanted| violations(groups, comparison, wanted))
@@ -113,7 +113,7 @@ pub(super) fn conclude(
         text += &format!("FAILED  {}\n", wrapped(told, 72).join("\n        "));
     }
     if let Some(path) = out {
-        let page = page::of_comparison(groups, comparison);
+        let page = page::comparison(groups, comparison);
         if let Err(error) = write(path, &page) {
             return refuse(&error, Exit::RunError);
         }
@@ -128,8 +128,7 @@ pub(super) fn conclude(
 #[cfg(test)]
 mod tests {
     use super::{Comparison, Runs, shorten};
-    use crate::report::compare::Group;
-    use crate::report::end_card;
+    use crate::report::card;
     use crate::runner::{prepare, simulate};
     use crate::scenario::{Overrides, from_text};
 
@@ -157,13 +156,13 @@ mod tests {
     }
 
     /// The end of a comparison's output, from its last question on.
-    fn verdict(groups: &[Group]) -> String {
+    fn verdict(groups: &[Runs]) -> String {
         let text = flowing(&Comparison::of(groups).text(groups));
         text.rsplit_once("What should I do? ").unwrap().1.to_owned()
     }
 
     /// Simulates `event` once with each setting.
-    fn simulated(event: &str, settings: &[&str]) -> Vec<Group> {
+    fn simulated(event: &str, settings: &[&str]) -> Vec<Runs> {
         let text = format!(
             r#"name = "small"
             cluster = {{ nodes = 4, router = {{ warm = false }} }}
@@ -182,7 +181,7 @@ mod tests {
                 ..Overrides::default()
             };
             let scenario = from_text("small.toml", &text, &overrides).unwrap();
-            Group {
+            Runs {
                 name: (*setting).to_owned(),
                 runs: vec![simulate(&scenario, &prepare(&scenario).unwrap()).unwrap()],
             }
@@ -226,7 +225,7 @@ mod tests {
     fn a_second_copy_is_advised_only_where_the_routers_copying_cannot_help() {
         let settings = ["cluster.copies=1", "cluster.copies=2"];
         let replaced = simulated(r#"{ at = "after", do = "replace_node" }"#, &settings);
-        let card = flowing(&end_card(&replaced[0].runs[0]));
+        let card = flowing(&card::text(&replaced[0].runs[0]));
         assert!(
             card.contains("router migrate") && !card.contains("--copies"),
             "{card}"
@@ -269,7 +268,7 @@ mod tests {
             ),
         ] {
             let groups = simulated(&format!(r#"{{ at = "after", {event} }}"#), &["seed=1"]);
-            let card = flowing(&end_card(&groups[0].runs[0]));
+            let card = flowing(&card::text(&groups[0].runs[0]));
             assert!(
                 said.iter().all(|words| card.contains(words)) && !card.contains(unsaid),
                 "{card}"

@@ -18,20 +18,12 @@ pub struct ExplainArgs {
     /// Metric, reason for misses or exit code, such as `hit_rate.min`, `router_gets_total`, `remapped` or `99` [default: all metrics of runs]
     #[arg(value_name = "WORD", num_args = 0..)]
     pub word: Vec<String>,
-    /// The metric to explain if `word` is empty. The command line sets only `word`.
-    #[deprecated(note = "use `word`")]
-    #[arg(skip)]
-    pub metric: Option<String>,
 }
 
 /// Prints the explanation of the given term, or the table of all metrics if no term is given.
 #[must_use]
 pub fn main(args: &ExplainArgs) -> Exit {
-    #[expect(deprecated, reason = "callers may still set the former field")]
-    let words = match args.word.as_slice() {
-        [] => args.metric.as_slice(),
-        words => words,
-    };
+    let words = &args.word;
     if words.is_empty() {
         return super::print(&table());
     }

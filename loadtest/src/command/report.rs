@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::output::{self, Content};
 use super::refuse;
 use crate::exit::Exit;
-use crate::report::{card, page, read_result, write};
+use crate::report::{card, page, read, write};
 
 /// The arguments of `loadtest report`.
 #[derive(Debug, Clone, clap::Args)]
@@ -22,7 +22,7 @@ pub struct ReportArgs {
 /// verdict was.
 #[must_use]
 pub fn main(args: &ReportArgs) -> Exit {
-    let outcome = match read_result(&args.run) {
+    let outcome = match read(&args.run) {
         Ok(outcome) => outcome,
         Err(error) => return refuse(&error, Exit::BadInput),
     };
@@ -35,7 +35,7 @@ pub fn main(args: &ReportArgs) -> Exit {
     if let Err(exit) = output::check("--out", &path, Content::Page, &[&args.run]) {
         return exit;
     }
-    match write(&path, &page::of_result(&outcome)) {
+    match write(&path, &page::report(&outcome)) {
         Ok(()) => super::print(&format!("{}report: {}\n", card::text(&outcome), path.display())),
         Err(error) => refuse(&error, Exit::RunError),
     }

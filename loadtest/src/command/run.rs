@@ -304,7 +304,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
                 runs: vec![run],
             });
         let longer = Vec::from_iter(longer);
-        let mut comparison = Comparison::of_runs(&finished);
+        let mut comparison = Comparison::of(&finished);
         if !longer.is_empty() {
             comparison.correct_by(&finished, &longer);
         }
@@ -326,7 +326,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         }
     }
     if let (Some(baseline), [group], false) = (&args.former.baseline, &finished[..], args.dry_run) {
-        let before = report::read_result(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
+        let before = report::read(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
         let name = baseline
             .file_name()
             .map_or_else(String::new, |name| name.to_string_lossy().into_owned());
@@ -340,7 +340,7 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         let page = args.out.join("comparison.html");
         worst = worst.max(super::compare::conclude(
             &groups,
-            &Comparison::of_runs(&groups),
+            &Comparison::of(&groups),
             &args.former.fail_on,
             Some(&page),
             |text| args.print(text),
@@ -490,8 +490,8 @@ pub(super) fn simulate(scenario: &Scenario) -> Result<RunResult, Exit> {
 /// Like [`simulate`], with keys that were prepared before.
 pub(super) fn simulate_prepared(scenario: &Scenario, mut prepared: Prepared) -> Result<RunResult, Exit> {
     prepared.meter.get_or_insert_with(|| Meter::new().into());
-    let mut outcome = runner::dry_run(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
-    threshold::judge_run(&scenario.thresholds, &mut outcome);
+    let mut outcome = runner::simulate(scenario, &prepared).map_err(|why| refuse(&why, Exit::RunError))?;
+    threshold::judge(&scenario.thresholds, &mut outcome);
     Ok(outcome)
 }
 
@@ -594,10 +594,10 @@ fn one(
             if matches!(args.view, Show::Auto | Show::Plain) {
                 prepared.meter = Some(Meter::new().into());
             }
-            let mut outcome = runner::run_prepared(scenario, prepared, &stage).await?;
+            let mut outcome = runner::run(scenario, prepared, &stage).await?;
             // Drop the live view to clear the terminal before printing.
             drop(stage.observer);
-            threshold::judge_run(&scenario.thresholds, &mut outcome);
+            threshold::judge(&scenario.thresholds, &mut outcome);
             if let Some(cluster) = stage.kept.and_then(RefCell::into_inner) {
                 print_addresses(&cluster);
                 let mut interrupt = interrupt;
@@ -613,7 +613,7 @@ fn one(
             outcome.environment += &format!("; {label}");
         }
         let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
-        artefacts.write_result(&outcome).map_err(failed)?;
+        artefacts.write(&outcome).map_err(failed)?;
         for (name, copy) in args.former.copies() {
             if copy != Path::new(STDOUT) {
                 artefacts.copy(name, &copy).map_err(failed)?;

@@ -10,9 +10,5 @@ pub mod source;
 mod timer;
 pub(crate) mod warm_plan;
 
-// The names of earlier releases.
-#[doc(hidden)]
-pub use self::{io_driver as shell, load_generator as hammer};
-
 #[cfg(test)]
 mod tests;

@@ -38,12 +38,6 @@ impl Page {
     }
 }
 
-/// Renders the old Prometheus metrics for the run so far.
-#[must_use]
-pub fn text(outcome: &Outcome) -> String {
-    of_result(&super::sentences::read(outcome))
-}
-
 pub(crate) fn of_result(outcome: &RunResult) -> String {
     let mut page = Page(String::new());
     page.family("loadtest_info", "gauge", "Always 1; what is run is in the labels");

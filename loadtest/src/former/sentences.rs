@@ -1,5 +1,4 @@
-//! Reads facts back from the sentences of an [`Outcome`]. That is only for a `run.json` without `facts`, and for the
-//! public functions that take an `Outcome`.
+//! Reads facts back from the sentences of an [`Outcome`], for a stored `run.json` without `facts`.
 
 use crate::measure::caveat::Caveat;
 use crate::measure::description::{ClusterFacts, Routing};
@@ -10,13 +9,13 @@ use crate::measure::result::{EventFacts, Facts, RunResult, Scale};
 
 pub(crate) fn read(outcome: &Outcome) -> RunResult {
     let event = |event: &EventSummary| EventFacts {
-        label: event.label_from_text(),
+        label: label(&event.action, &event.label),
         began_seconds: event.at_seconds,
     };
     let facts = Facts {
         scale: scale(outcome),
         cluster: cluster(&outcome.cluster),
-        is_replay: outcome.is_replay(),
+        is_replay: outcome.workload.starts_with("trace"),
         caveats: outcome.caveats.iter().map(|text| caveat(text)).collect(),
         events: outcome.measured.events.iter().map(event).collect(),
         remedies: outcome.remedies.iter().flatten().map(remedy).collect(),
@@ -30,21 +29,6 @@ pub(crate) fn read(outcome: &Outcome) -> RunResult {
     RunResult {
         outcome: outcome.clone(),
         facts,
-    }
-}
-
-impl Outcome {
-    /// Returns whether the workload replays a trace. A replay usually runs as fast as the servers reply, so
-    /// its times depend on the machine.
-    #[must_use]
-    pub fn is_replay(&self) -> bool {
-        self.workload.starts_with("trace")
-    }
-}
-
-impl EventSummary {
-    pub(crate) fn label_from_text(&self) -> Label {
-        label(&self.action, &self.label)
     }
 }
 
@@ -171,6 +155,7 @@ fn measured(detail: &str) -> String {
 mod tests {
     use super::{ClusterFacts, Label, Restart, Routing, Target, measured};
     use crate::measure::description::ClusterDescription;
+    use crate::measure::event::clause;
 
     #[test]
     fn a_cluster_keeps_its_stored_text_and_is_read_back() {
@@ -251,6 +236,36 @@ mod tests {
         ] {
             assert_eq!(label.to_string(), text);
             assert_eq!(super::label(action, text), label);
+        }
+    }
+
+    #[test]
+    fn an_event_reads_as_half_a_sentence() {
+        for (action, label, words) in [
+            ("add_node", "add node node5", "node5 joined"),
+            (
+                "add_node",
+                "add node node5 node6 node7",
+                "node5, node6 and node7 joined",
+            ),
+            ("flush", "flush", "all servers were emptied"),
+            ("set_hash", "hash modulo", "the hash changed to modulo"),
+            ("mark", "deploy of 14:00", "deploy of 14:00"),
+            ("stop_node", "stop node node2", "node2 stopped"),
+            (
+                "stop_node",
+                "stop node node2 (back empty)",
+                "node2 restarted empty",
+            ),
+            (
+                "stop_node",
+                "stop node a (back with items)",
+                "a restarted with its items",
+            ),
+            ("stop_node", "stop node zone b (back empty)", "zone b was lost"),
+            ("stop_node", "kill the third", "a server stopped"),
+        ] {
+            assert_eq!(clause(action, &super::label(action, label)), words);
         }
     }
 

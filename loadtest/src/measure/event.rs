@@ -40,12 +40,6 @@ pub(crate) fn happened_together(run: &RunResult, event: &EventSummary) -> String
     }
 }
 
-/// Describes an event whose label is known only as text.
-#[must_use]
-pub fn happened(event: &EventSummary) -> String {
-    clause(&event.action, &event.label_from_text())
-}
-
 /// Describes an event with this action and this label.
 pub(crate) fn clause(action: &str, label: &Label) -> String {
     let servers = label.servers();
@@ -93,46 +87,5 @@ pub(crate) fn clause(action: &str, label: &Label) -> String {
         "backend" => "the database changed".to_owned(),
         "exec" => "the command ran".to_owned(),
         _ => label.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::happened;
-    use crate::measure::outcome::EventSummary;
-
-    #[test]
-    fn an_event_reads_as_half_a_sentence() {
-        for (action, label, words) in [
-            ("add_node", "add node node5", "node5 joined"),
-            (
-                "add_node",
-                "add node node5 node6 node7",
-                "node5, node6 and node7 joined",
-            ),
-            ("flush", "flush", "all servers were emptied"),
-            ("set_hash", "hash modulo", "the hash changed to modulo"),
-            ("mark", "deploy of 14:00", "deploy of 14:00"),
-            ("stop_node", "stop node node2", "node2 stopped"),
-            (
-                "stop_node",
-                "stop node node2 (back empty)",
-                "node2 restarted empty",
-            ),
-            (
-                "stop_node",
-                "stop node a (back with items)",
-                "a restarted with its items",
-            ),
-            ("stop_node", "stop node zone b (back empty)", "zone b was lost"),
-            ("stop_node", "kill the third", "a server stopped"),
-        ] {
-            let event = EventSummary {
-                action: action.to_owned(),
-                label: label.to_owned(),
-                ..EventSummary::default()
-            };
-            assert_eq!(happened(&event), words);
-        }
     }
 }

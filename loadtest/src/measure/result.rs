@@ -1,5 +1,5 @@
 //! The result of a run: its [`Outcome`], and as types all that the outcome has only as sentences. Reports read nothing
-//! else. `Outcome` is public and cannot get fields, so the result wraps it.
+//! else.
 
 use std::ops::{Deref, DerefMut};
 

@@ -304,13 +304,6 @@ impl Recording {
         prefixes.map(move |(prefix, number)| (prefix.as_str(), counts[*number]))
     }
 
-    /// Returns whether this server and `other` have mostly the same keys, as replicas do.
-    #[must_use]
-    pub fn shares_keys_with(&self, other: &Self) -> bool {
-        let shared = self.keys.keys().filter(|key| other.keys.contains_key(key));
-        4 * shared.count() > self.keys.len().max(SAMPLE_KEYS)
-    }
-
     /// Records a store or a delete. The key's latest lookup was internal to this write, so it no longer
     /// counts as a get.
     fn write(&mut self, name: u64, op: Op, size: Option<u32>, ttl: Option<u32>) {

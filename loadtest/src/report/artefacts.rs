@@ -95,15 +95,11 @@ impl Artefacts {
     ///
     /// # Errors
     /// A file could not be written. Files written before it are kept.
-    pub fn write(&self, outcome: &Outcome) -> Result<(), ArtefactError> {
-        self.write_result(&sentences::read(outcome))
-    }
-
-    pub(crate) fn write_result(&self, outcome: &RunResult) -> Result<(), ArtefactError> {
+    pub(crate) fn write(&self, outcome: &RunResult) -> Result<(), ArtefactError> {
         let json = serde_json::to_string(outcome).expect("plain numbers and text always serialise");
         self.put("run.json", &(json + "\n"))?;
         self.put("summary.txt", &card::text(outcome))?;
-        self.put("report.html", &page::of_result(outcome))?;
+        self.put("report.html", &page::report(outcome))?;
         self.put("summary.md", &ci::markdown(outcome))?;
         self.put("junit.xml", &ci::junit(outcome))?;
         self.put("series.csv", &series(&outcome.series))
@@ -169,11 +165,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
 ///
 /// # Errors
 /// The file is missing, damaged or has an unsupported schema version.
-pub fn read(path: &Path) -> Result<Outcome, ArtefactError> {
-    read_result(path).map(|result| result.outcome)
-}
-
-pub(crate) fn read_result(path: &Path) -> Result<RunResult, ArtefactError> {
+pub(crate) fn read(path: &Path) -> Result<RunResult, ArtefactError> {
     let path = if path.is_dir() {
         path.join("run.json")
     } else {
@@ -255,6 +247,10 @@ mod tests {
             scenario: "x".into(),
             seed: 7,
             ..Outcome::default()
+        };
+        let outcome = RunResult {
+            outcome,
+            facts: Facts::default(),
         };
         artefacts.write(&outcome).unwrap();
         assert_eq!(read(artefacts.folder()).unwrap(), outcome);

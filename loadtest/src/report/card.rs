@@ -203,8 +203,8 @@ fn lines(text: &str, indent: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use crate::former::sentences;
     use crate::measure::outcome::{After, EventSummary, Figures, Outcome, Recovery, ThresholdResult};
-    use crate::report::end_card;
 
     #[test]
     fn the_card_begins_with_a_sentence_and_fits_a_terminal() {
@@ -241,7 +241,7 @@ mod tests {
                 }],
                 ..Outcome::default()
             };
-            let card = end_card(&outcome);
+            let card = super::text(&sentences::read(&outcome));
             assert!(card.starts_with("1 of 1 expectations failed. "), "{card}");
             assert!(
                 card.contains("\n✗ Hit rate in") && card.contains("\nLowest hit rate after"),

@@ -14,7 +14,6 @@ use super::spans::{read, shown, twin};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::former;
-use crate::former::sentences;
 use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 
@@ -71,27 +70,12 @@ const STUDENT: [f64; 10] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.2
 
 /// The repeated runs of one configuration in a comparison.
 #[derive(Debug, Clone)]
-pub struct Group {
-    pub name: String,
-    pub runs: Vec<Outcome>,
-}
-
-/// A [`Group`] with the typed results of its runs.
-#[derive(Debug, Clone)]
 pub(crate) struct Runs {
     pub(crate) name: String,
     pub(crate) runs: Vec<RunResult>,
 }
 
 impl Runs {
-    pub(super) fn from_sentences(groups: &[Group]) -> Vec<Self> {
-        let typed = |group: &Group| Self {
-            name: group.name.clone(),
-            runs: group.runs.iter().map(sentences::read).collect(),
-        };
-        groups.iter().map(typed).collect()
-    }
-
     /// Returns the group's label for answers and charts, which show only the first of its repeated runs.
     pub(super) fn name_of_first_run(&self) -> String {
         match self.runs.len() {
@@ -537,10 +521,6 @@ impl Limit {
 ///
 /// # Errors
 /// `wanted` cannot be parsed.
-pub fn broken(groups: &[Group], comparison: &Comparison, wanted: &str) -> Result<Vec<String>, String> {
-    violations(&Runs::from_sentences(groups), comparison, wanted)
-}
-
 pub(crate) fn violations(
     groups: &[Runs],
     comparison: &Comparison,
@@ -595,11 +575,7 @@ impl Comparison {
     /// Compares groups of runs, with the first as the baseline. There must be at least one group, and all
     /// must have the same phases.
     #[must_use]
-    pub fn of(groups: &[Group]) -> Self {
-        Self::of_runs(&Runs::from_sentences(groups))
-    }
-
-    pub(crate) fn of_runs(groups: &[Runs]) -> Self {
+    pub(crate) fn of(groups: &[Runs]) -> Self {
         let first = groups
             .first()
             .and_then(|group| group.runs.first())
@@ -810,11 +786,7 @@ impl Comparison {
     /// Formats the comparison for a terminal, with the wording of the HTML page. The advice comes last, where the
     /// reader is when the output ends.
     #[must_use]
-    pub fn text(&self, groups: &[Group]) -> String {
-        self.text_of_runs(&Runs::from_sentences(groups))
-    }
-
-    pub(crate) fn text_of_runs(&self, groups: &[Runs]) -> String {
+    pub(crate) fn text(&self, groups: &[Runs]) -> String {
         let paragraph = |text: &str| wrapped(text, WIDTH).join("\n") + "\n";
         let mut first = paragraph(&self.sentence);
         if groups.len() > 2 && first.lines().count() > SENTENCE_LINES_MAX {
@@ -1129,13 +1101,14 @@ fn difference(unit: Unit, before: f64, now: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Comparison, Group, broken};
+    use super::{Comparison, Runs, violations};
     use crate::measure::caveat::Caveat;
-    use crate::measure::outcome::{Outcome, Span, Totals};
+    use crate::measure::outcome::{Span, Totals};
+    use crate::measure::result::RunResult;
 
-    fn group(name: &str, hits: &[u64]) -> Group {
+    fn group(name: &str, hits: &[u64]) -> Runs {
         let run = |hits: &u64| {
-            let mut outcome = Outcome::default();
+            let mut outcome = RunResult::default();
             outcome.measured.run.totals = Totals {
                 hits: *hits,
                 misses: 10_000 - hits,
@@ -1143,7 +1116,7 @@ mod tests {
             };
             outcome
         };
-        Group {
+        Runs {
             name: name.to_owned(),
             runs: hits.iter().map(run).collect(),
         }
@@ -1191,13 +1164,17 @@ mod tests {
         ] {
             // A run without gets has no effective hit rate, which counts as a violation.
             assert_eq!(
-                broken(&groups, &comparison, wanted).unwrap().len(),
+                violations(&groups, &comparison, wanted).unwrap().len(),
                 count,
                 "{wanted}"
             );
         }
         for wrong in ["hit_rat < 1", "hit_rate < lots"] {
-            assert!(broken(&groups, &comparison, wrong).unwrap_err().contains(wrong));
+            assert!(
+                violations(&groups, &comparison, wrong)
+                    .unwrap_err()
+                    .contains(wrong)
+            );
         }
     }
 
@@ -1241,7 +1218,7 @@ mod tests {
                     &[9_000 - 500 * at, 9_010 - 500 * at],
                 )
             });
-            let groups: Vec<Group> = groups.collect();
+            let groups: Vec<Runs> = groups.collect();
             let text = Comparison::of(&groups).text(&groups);
             assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
             assert!(text.lines().count() <= 30 && text.contains("90.1 % ±"), "{text}");
@@ -1279,7 +1256,7 @@ mod tests {
     }
 
     /// Two groups of runs with the same hit rate. `change` gets each run's phase and the number of its group.
-    fn with_phase(runs: usize, change: impl Fn(&mut Span, usize)) -> [Group; 2] {
+    fn with_phase(runs: usize, change: impl Fn(&mut Span, usize)) -> [Runs; 2] {
         [0, 1].map(|number| {
             let mut group = group(["a", "b"][number], &vec![9_000; runs]);
             for run in &mut group.runs {
@@ -1331,12 +1308,11 @@ mod tests {
                 .sentence
                 .starts_with("b is worse: latency")
         );
-        single[1].runs[0]
-            .thresholds
-            .push(crate::measure::outcome::ThresholdResult {
-                expr: "after.p99 < 0.7ms".to_owned(),
-                ..Default::default()
-            });
+        let failed = crate::measure::outcome::ThresholdResult {
+            expr: "after.p99 < 0.7ms".to_owned(),
+            ..Default::default()
+        };
+        single[1].runs[0].set_thresholds(vec![(failed, String::new(), String::new())]);
         assert!(Comparison::of(&single).sentence.contains("b is worse: latency"));
     }
 
@@ -1345,7 +1321,7 @@ mod tests {
     }
 
     /// The end of a comparison's output, from its last question on.
-    fn verdict(groups: &[Group]) -> String {
+    fn verdict(groups: &[Runs]) -> String {
         let text = flowing(&Comparison::of(groups).text(groups));
         text.rsplit_once("What should I do? ").unwrap().1.to_owned()
     }
@@ -1363,7 +1339,7 @@ mod tests {
     fn repeating_a_trace_does_not_make_a_small_difference_certain() {
         let mut groups = [group("a", &[9_000; 3]), group("b", &[9_010; 3])];
         let runs = groups.iter_mut().flat_map(|group| &mut group.runs);
-        runs.for_each(|run| run.workload = "trace t.csv".to_owned());
+        runs.for_each(|run| run.facts.is_replay = true);
         assert!(verdict(&groups).starts_with("Choose freely"));
     }
 
@@ -1371,10 +1347,10 @@ mod tests {
     fn the_warnings_of_any_run_are_repeated_once() {
         let mut groups = [group("a", &[9_000; 3]), group("b", &[8_000; 3])];
         for (at, run) in groups[1].runs.iter_mut().enumerate().skip(1) {
-            run.caveats = vec![
-                Caveat::UnlikeRecording.with(&format!(" by {at} %.")).text,
-                format!("A note {at}."),
-            ];
+            run.add_caveats([
+                Caveat::UnlikeRecording.with(&format!(" by {at} %.")),
+                format!("A note {at}.").into(),
+            ]);
         }
         let text = flowing(&Comparison::of(&groups).text(&groups));
         let warning = "The replay differs from your recording by 1 %. That applies to “b”. ";

@@ -9,7 +9,6 @@ mod ci;
 pub(crate) mod cold_warm;
 pub mod compare;
 mod expectations;
-mod former;
 mod notes;
 mod overload;
 pub mod page;
@@ -20,9 +19,6 @@ pub(crate) mod terminal_chart;
 mod tiles;
 mod verdict;
 
-pub(crate) use self::artefacts::read_result;
-pub use self::artefacts::{ArtefactError, Artefacts, read, write};
-#[expect(deprecated, reason = "keeps the former path")]
-pub use self::former::headline;
-pub use self::former::{end_card, kept};
+pub(crate) use self::artefacts::read;
+pub use self::artefacts::{ArtefactError, Artefacts, write};
 pub use self::verdict::Verdict;

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::answers::{Answer, answers, answers_so_far, headline};
 use super::change;
-use super::compare::{Comparison, Group, Runs, caveats, lateness, noise};
+use super::compare::{Comparison, Runs, caveats, lateness, noise};
 use super::expectations::Expectations;
 use super::notes::{method, notes};
 use super::overload;
@@ -13,15 +13,10 @@ use super::survival::Survival;
 use super::table;
 use super::tiles::{self, Tile};
 use super::verdict::Verdict;
-use crate::former::sentences;
 use crate::measure::caveat::Caveat;
 use crate::measure::event::clause;
-use crate::measure::outcome::Outcome;
 use crate::measure::result::RunResult;
 use crate::text::lower_first;
-
-#[expect(deprecated, reason = "keeps the former paths")]
-pub use former::{Run, Table, of_runs};
 
 const PAGE: charts::Page<'_> = charts::Page {
     title: "Report",
@@ -139,11 +134,7 @@ fn of_run(outcome: &RunResult) -> Data<'_> {
 
 /// Renders a run's report as an HTML page.
 #[must_use]
-pub fn report(outcome: &Outcome) -> String {
-    of_result(&sentences::read(outcome))
-}
-
-pub(crate) fn of_result(outcome: &RunResult) -> String {
+pub(crate) fn report(outcome: &RunResult) -> String {
     PAGE.html(&of_run(outcome))
 }
 
@@ -152,11 +143,7 @@ pub(crate) fn of_result(outcome: &RunResult) -> String {
 /// # Panics
 /// There is no group, or a group has no run.
 #[must_use]
-pub fn comparison(groups: &[Group], comparison: &Comparison) -> String {
-    of_comparison(&Runs::from_sentences(groups), comparison)
-}
-
-pub(crate) fn of_comparison(groups: &[Runs], comparison: &Comparison) -> String {
+pub(crate) fn comparison(groups: &[Runs], comparison: &Comparison) -> String {
     let runs = groups
         .iter()
         .map(|group| Series::new(group.name_of_first_run(), &group.runs[0]));
@@ -214,36 +201,6 @@ pub(crate) fn of_example(
     })
 }
 
-/// The report of the first run, with the curves of all runs. A comparison replaces its headline and figures.
-fn of_named_runs(runs: &[(&str, RunResult)], comparison: Option<&Comparison>) -> String {
-    let series = runs
-        .iter()
-        .map(|(name, run)| Series::new((*name).to_owned(), run));
-    let mut data = Data {
-        runs: series.collect(),
-        ..of_run(&runs[0].1)
-    };
-    if let Some(comparison) = comparison {
-        data = Data {
-            title: comparison.title.clone(),
-            headline: comparison.sentence.clone(),
-            state: "Comparison",
-            mood: "dim",
-            large: Vec::new(),
-            answers: Vec::new(),
-            figures: comparison.table(),
-            notes: Vec::new(),
-            compared: Some(Compared {
-                heading: comparison.heading(),
-                quiet: comparison.quiet(),
-                noise: String::new(),
-            }),
-            ..data
-        };
-    }
-    PAGE.html(&data)
-}
-
 /// The page for a run in progress. It polls [`json_so_far`] every second.
 #[must_use]
 pub fn live() -> String {
@@ -252,10 +209,6 @@ pub fn live() -> String {
 
 /// Returns the results so far as JSON, which the [`live`] page polls.
 #[must_use]
-pub fn json_so_far(outcome: &Outcome) -> String {
-    live_json(&sentences::read(outcome))
-}
-
 pub(crate) fn live_json(outcome: &RunResult) -> String {
     let data = Data {
         late: String::new(),
@@ -268,67 +221,10 @@ pub(crate) fn live_json(outcome: &RunResult) -> String {
     serde_json::to_string(&data).expect("plain numbers and text always serialise")
 }
 
-/// Deprecated items, for programs that were written for an earlier release.
-#[expect(deprecated, reason = "this module implements the deprecated items")]
-mod former {
-    use serde::Serialize;
-
-    use super::{Comparison, Outcome, of_named_runs, table};
-
-    /// A run and its name in a legend.
-    #[deprecated(note = "use `report::compare::Group`")]
-    #[derive(Debug, Clone, Copy, Serialize)]
-    pub struct Run<'a> {
-        name: &'a str,
-        outcome: &'a Outcome,
-    }
-
-    impl<'a> Run<'a> {
-        #[must_use]
-        pub fn new(name: &'a str, outcome: &'a Outcome) -> Self {
-            Self { name, outcome }
-        }
-    }
-
-    /// A table of metrics. Each row has a name, a description and one cell per column.
-    #[deprecated(note = "use `report::table::Table`")]
-    #[derive(Debug, Default, Serialize)]
-    pub struct Table {
-        pub columns: Vec<String>,
-        pub rows: Vec<(String, &'static str, Vec<String>)>,
-    }
-
-    impl From<table::Table> for Table {
-        fn from(table: table::Table) -> Self {
-            let rows = table.rows.into_iter().map(|row| {
-                let cells = row.cells.into_iter().map(|cell| cell.text);
-                (row.name, row.help, cells.collect())
-            });
-            Self {
-                columns: table.columns,
-                rows: rows.collect(),
-            }
-        }
-    }
-
-    /// The page of one run, or of several runs and their comparison.
-    ///
-    /// # Panics
-    /// `runs` is empty.
-    #[deprecated(note = "use `page::report` or `page::comparison`")]
-    #[must_use]
-    pub fn of_runs(runs: &[Run<'_>], comparison: Option<&Comparison>) -> String {
-        let runs: Vec<_> = runs
-            .iter()
-            .map(|run| (run.name, super::sentences::read(run.outcome)))
-            .collect();
-        of_named_runs(&runs, comparison)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Series, report, sentences};
+    use super::{Series, report};
+    use crate::former::sentences;
     use crate::measure::outcome::{EventSummary, Outcome, ThresholdEnd, ThresholdResult};
 
     #[test]
@@ -380,7 +276,7 @@ mod tests {
             scenario: "</script><img src=x>".to_owned(),
             ..Outcome::default()
         };
-        let page = report(&outcome);
+        let page = report(&sentences::read(&outcome));
         assert!(!page.contains("<img") && page.contains("\\u003c/script>\\u003cimg"));
     }
 
@@ -394,8 +290,13 @@ mod tests {
         };
         (event.after.minimum, event.after.extra_reads) = (Some(0.6), Some(500.0));
         outcome.measured.events = vec![event];
-        assert_eq!(report(&outcome).matches("the run ended").count(), 2);
-        let live = super::json_so_far(&outcome);
+        assert_eq!(
+            report(&sentences::read(&outcome))
+                .matches("the run ended")
+                .count(),
+            2
+        );
+        let live = super::live_json(&sentences::read(&outcome));
         assert!(!live.contains("ended") && live.contains("not back yet"), "{live}");
     }
 }

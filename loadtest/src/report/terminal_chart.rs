@@ -217,8 +217,8 @@ fn share_at(points: &[(i64, f64)], gets: &Range<i64>, place: f64) -> Option<f64>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::former::sentences;
     use crate::measure::outcome::{EventSummary, Figures, MissCounts, Row};
-    use crate::report::kept::text;
 
     /// A run that loses `lost` of 1,000 hits in each window of the first 30,000 gets after the event.
     fn run(lost: u64) -> Outcome {
@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_picture_fits_a_terminal_and_shows_a_flat_line_and_one_that_dips() {
-        let text = text(("as ever", &run(160)), ("Hearth", &run(0)));
+        let [usual, ours] = [160, 0].map(|lost| sentences::read(&run(lost)));
+        let text = chart(&[("as ever", &usual)], ("Hearth", &ours));
         let widths = text.lines().map(|line| line.chars().count());
         assert!(widths.max().is_some_and(|width| width <= 80), "{text}");
         let lines: Vec<&str> = text.lines().collect();

@@ -64,19 +64,9 @@ pub trait Observer {
     fn wants_outcome(&self) -> bool {
         false
     }
-    fn outcome(&self, _so_far: Outcome) {}
-    /// Like [`Observer::outcome`], for the observers of this crate.
-    #[doc(hidden)]
-    fn snapshot(&self, so_far: Snapshot) {
-        self.outcome(so_far.0.outcome);
-    }
+    /// Receives the result of the run so far.
+    fn outcome(&self, _so_far: RunResult) {}
 }
-
-/// The result of a run so far.
-#[doc(hidden)]
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Snapshot(pub(crate) RunResult);
 
 /// The current progress of a run.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -139,18 +129,7 @@ pub enum RunError {
 
 /// Runs a scenario. Must be called inside a `LocalSet` on a thread that lives as long as the cluster, because
 /// the kernel terminates our child processes when the thread that started them exits.
-pub async fn run(scenario: &Scenario, stage: &Stage) -> Result<Outcome, RunError> {
-    run_prepared(scenario, prepare_for(scenario, Purpose::RealRun)?, stage)
-        .await
-        .map(|result| result.outcome)
-}
-
-/// Like [`run`], with keys that were prepared before.
-pub(crate) async fn run_prepared(
-    site: &Scenario,
-    prepared: Prepared,
-    stage: &Stage,
-) -> Result<RunResult, RunError> {
+pub(crate) async fn run(site: &Scenario, prepared: Prepared, stage: &Stage) -> Result<RunResult, RunError> {
     let scenario = &*prepared.sized(site);
     let began = clock::now();
     let started_unix = clock::unix_now().as_secs();
@@ -249,11 +228,7 @@ async fn simulate_in_background(
 ///
 /// # Errors
 /// Returns the reason why the scenario cannot be simulated.
-pub fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<Outcome, String> {
-    dry_run(scenario, prepared).map(|result| result.outcome)
-}
-
-pub(crate) fn dry_run(scenario: &Scenario, prepared: &Prepared) -> Result<RunResult, String> {
+pub(crate) fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<RunResult, String> {
     let began = clock::now();
     let sized = prepared.sized(scenario);
     simulated(&sized, prepared, Vec::new()).map(|(mut outcome, _, course)| {
@@ -281,7 +256,7 @@ pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<RunResul
     let priced = |scenario: &Scenario| {
         let mut prepared = prepare(scenario).ok()?;
         prepared.advises = false;
-        dry_run(scenario, &prepared).ok()
+        simulate(scenario, &prepared).ok()
     };
     long.iter().map(priced).collect()
 }

@@ -407,7 +407,7 @@ impl World for Real<'_> {
     fn report_progress(&self, progress: &Progress, so_far: impl FnOnce() -> RunResult) {
         self.stage.observer.progress(progress);
         if self.stage.observer.wants_outcome() {
-            self.stage.observer.snapshot(super::Snapshot(so_far()));
+            self.stage.observer.outcome(so_far());
         }
     }
 

@@ -37,7 +37,7 @@ fn site(event: &str, settings: &str) -> Scenario {
 fn run(site: &Scenario, one_in: f64) -> RunResult {
     let mut prepared = prepare_for(site, Purpose::OneIn(one_in)).unwrap();
     prepared.advises = false;
-    dry_run(site, &prepared).unwrap()
+    simulate(site, &prepared).unwrap()
 }
 
 /// The margins that the manual states.

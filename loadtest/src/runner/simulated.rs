@@ -1094,8 +1094,8 @@ mod tests {
             );
             let scenario = from_text("network.toml", &text, &Overrides::default()).unwrap();
             let mut outcome = crate::runner::simulate(&scenario, &prepare(&scenario).unwrap()).unwrap();
-            outcome.thresholds = threshold::judge(&scenario.thresholds, &outcome);
-            let card = Vec::from_iter(crate::report::end_card(&outcome).split_whitespace()).join(" ");
+            threshold::judge(&scenario.thresholds, &mut outcome);
+            let card = Vec::from_iter(crate::report::card::text(&outcome).split_whitespace()).join(" ");
             let (headline, answers) = card.split_once("What should I do?").unwrap();
             assert!(
                 headline.contains("leaves out") && headline.contains(event),

@@ -448,7 +448,8 @@ mod tests {
     use crate::measure::effect::Stretch;
     use crate::measure::metrics::{View, find};
     use crate::measure::outcome::{NodeRow, Outcome};
-    use crate::report::end_card;
+    use crate::measure::result::RunResult;
+    use crate::report::card;
     use crate::runner::{Course, prepare, simulate, simulated};
     use crate::scenario::{Overrides, from_text};
 
@@ -496,7 +497,7 @@ mod tests {
     }
 
     /// Simulates `event` on a full cache: `nodes` servers of 1 MiB each, for 4 MB of items.
-    fn full(nodes: u32, warm: bool, event: &str) -> Outcome {
+    fn full(nodes: u32, warm: bool, event: &str) -> RunResult {
         let text = format!(
             r#"
             name = "full"
@@ -528,7 +529,7 @@ mod tests {
             let misses = |run: &Outcome| run.measured.run.totals.misses as f64;
             let difference = misses(&with) - misses(&full(nodes, warm, ""));
             let lost = with.measured.events[0].after.effect.unwrap().lost;
-            let card = end_card(&with);
+            let card = card::text(&with);
             let card = card.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(
                 (lost - difference).abs() < 50.0,
@@ -544,12 +545,15 @@ mod tests {
     }
 
     /// The report as one line.
-    fn flowing(outcome: &Outcome) -> String {
-        end_card(outcome).split_whitespace().collect::<Vec<_>>().join(" ")
+    fn flowing(outcome: &RunResult) -> String {
+        card::text(outcome)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Simulates `events` on four servers that have room for all items.
-    fn roomy(workload: &str, events: &[&str]) -> Outcome {
+    fn roomy(workload: &str, events: &[&str]) -> RunResult {
         let events: Vec<String> = events.iter().map(|event| format!("{{ {event} }}")).collect();
         let text = format!(
             r#"
@@ -574,7 +578,7 @@ mod tests {
     fn the_table_of_several_changes_adds_up_to_the_total() {
         let events = r#"{ at = "after+0s", do = "add_node" }, { at = "after+12000 requests", do = "flush" }"#;
         let outcome = full(2, true, events);
-        let card = end_card(&outcome);
+        let card = card::text(&outcome);
         let row = card
             .lines()
             .find_map(|line| line.strip_prefix("Extra database reads"));

@@ -216,12 +216,12 @@ fn of_trace(args: &ResizeArgs, plan: &Plan<'_>) -> Result<Exit, Exit> {
     let mut headline = headline(args.from, args.to, &answer.cold, &answer.warm);
     headline.extend(answer.lateness());
     let report = answer.write_report(|| {
-        let mut comparison = Comparison::of_runs(&answer.groups);
+        let mut comparison = Comparison::of(&answer.groups);
         comparison.sentence = [answer.warning.as_slice(), &headline].concat().join(" ");
         comparison.title = args.name();
         comparison.has_warning = answer.warning.is_some();
         comparison.notes.clone_from(&answer.notes);
-        page::of_comparison(&answer.groups, &comparison)
+        page::comparison(&answer.groups, &comparison)
     })?;
     if args.json {
         let facts = json!({

@@ -85,11 +85,11 @@ pub(super) fn compare(args: &ResizeArgs) -> Result<Exit, Exit> {
     }));
     notes.extend(answer.notes.clone());
     let report = answer.write_report(|| {
-        let mut comparison = Comparison::of_runs(&answer.groups);
+        let mut comparison = Comparison::of(&answer.groups);
         comparison.sentence = text.join(" ");
         comparison.title = args.name();
         comparison.notes.clone_from(&notes);
-        page::of_comparison(&answer.groups, &comparison)
+        page::comparison(&answer.groups, &comparison)
     })?;
     if args.json {
         let side = |plan: &Plan<'_>, hit_rate, reads| json!({"copies": plan.replicas, "memory_bytes": plan.memory_bytes, "hit_rate": hit_rate, "database_reads": reads});

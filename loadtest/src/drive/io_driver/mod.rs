@@ -32,10 +32,6 @@ use crate::access::Endpoint;
 use crate::clock;
 use crate::workload::arrival::Nanos;
 
-// The names of earlier releases.
-#[doc(hidden)]
-pub use self::{Connections as Wires, IoDriver as Shell};
-
 /// Interval between checks for timed-out requests.
 const TIMEOUT_TICK: Nanos = 10_000_000;
 /// A connection counts as broken rather than slow if its oldest request has waited this many times the

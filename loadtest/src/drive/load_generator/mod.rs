@@ -19,10 +19,6 @@ use crate::workload::keyspace::write_key;
 use crate::workload::seed::{Random, mix};
 use crate::workload::value::{Codec, Mismatch};
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::LoadGenerator as Hammer;
-
 /// The benchmark workload, which is the same for every target.
 #[derive(Debug, Clone)]
 pub struct Plan {

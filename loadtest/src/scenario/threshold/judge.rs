@@ -2,10 +2,9 @@
 //! fails its threshold.
 
 use super::Term;
-use crate::former::sentences;
 use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{Scaling, Unit};
-use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
+use crate::measure::outcome::{ThresholdEnd, ThresholdResult};
 use crate::measure::result::RunResult;
 use crate::scenario::Threshold;
 
@@ -45,14 +44,7 @@ impl Judged {
 }
 
 /// Evaluates every threshold against a run's results.
-#[must_use]
-pub fn judge(thresholds: &[Threshold], outcome: &Outcome) -> Vec<ThresholdResult> {
-    let mut run = sentences::read(outcome);
-    judge_run(thresholds, &mut run);
-    run.outcome.thresholds
-}
-
-pub(crate) fn judge_run(thresholds: &[Threshold], run: &mut RunResult) {
+pub(crate) fn judge(thresholds: &[Threshold], run: &mut RunResult) {
     let judge = |threshold: &Threshold| {
         let mut parts = Vec::from_iter(threshold.condition.0.iter().map(|one| in_circumstances(one, run)));
         let mut ends = [ThresholdEnd::Failed, ThresholdEnd::Void].into_iter();

@@ -17,8 +17,7 @@ use std::ops::Range;
 
 use service::nearest;
 
-pub use self::judge::judge;
-pub(crate) use self::judge::{is_hindered_by_sample, judge_run};
+pub(crate) use self::judge::{is_hindered_by_sample, judge};
 use super::Phase;
 use crate::document::diagnostic::one_of;
 use crate::former;
@@ -393,6 +392,7 @@ mod tests {
     use crate::measure::outcome::{
         Figures, Generator, Outcome, Percentiles, Probe, Span, ThresholdEnd, Totals,
     };
+    use crate::measure::result::RunResult;
     use crate::scenario::{Length, Phase, PhaseKind, Threshold};
 
     fn phases() -> Vec<Phase> {
@@ -435,7 +435,12 @@ mod tests {
             why: String::new(),
             condition,
         };
-        let result = judge(&[threshold], outcome).remove(0);
+        let mut run = RunResult {
+            outcome: outcome.clone(),
+            ..RunResult::default()
+        };
+        judge(&[threshold], &mut run);
+        let result = run.thresholds.remove(0);
         (result.end, result.detail)
     }
 

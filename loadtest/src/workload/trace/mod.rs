@@ -121,16 +121,6 @@ pub enum TraceError {
     Row { file: String, line: u64, what: String },
     #[error("{file}: no rows")]
     Empty { file: String },
-    #[deprecated(note = "a file that cannot be opened is reported as `TraceError::File`")]
-    #[error("{file}: cannot be read")]
-    Open { file: String, source: io::Error },
-    #[deprecated(note = "a failed read is reported as `TraceError::File` or `TraceError::Damaged`")]
-    #[error("{file}:{line}: cannot be read")]
-    Read {
-        file: String,
-        line: u64,
-        source: io::Error,
-    },
 }
 
 /// A `TraceError` without the file name.

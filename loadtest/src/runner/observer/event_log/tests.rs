@@ -1,7 +1,7 @@
 use serde_json::{from_value, json};
 
 use super::{EventLog, ServerStats, Stats};
-use crate::measure::event::happened;
+use crate::measure::event::clause;
 
 const ALL: &str = "A client emptied all servers (flush_all)";
 const ONE: &str = "A client emptied b (flush_all)";
@@ -50,7 +50,10 @@ fn after(answers: &[(u32, Answer)]) -> EventLog {
 
 fn told(answers: &[(u32, Answer)]) -> Vec<String> {
     let notices = after(answers).observations.notices;
-    notices.iter().map(|notice| happened(&notice.summary())).collect()
+    notices
+        .iter()
+        .map(|notice| clause(notice.action, &notice.label))
+        .collect()
 }
 
 #[test]
@@ -137,5 +140,6 @@ fn a_server_that_has_never_worked_in_the_run_was_down_from_the_start() {
     );
     let mut event_log = EventLog::default();
     event_log.server_health("b", true, 1.0);
-    assert_eq!(happened(&event_log.observations.notices[0].summary()), down[0]);
+    let notice = &event_log.observations.notices[0];
+    assert_eq!(clause(notice.action, &notice.label), down[0]);
 }
