@@ -4,8 +4,6 @@
 pub mod bench;
 pub mod builtins;
 pub mod flags;
-pub mod kept_run;
 pub mod metrics;
 pub mod prometheus;
 pub mod scenario;
-pub(crate) mod sentences;

@@ -387,11 +387,11 @@ fn extra_reads(outcome: &RunResult, seen: Seen) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::former::sentences;
     use crate::measure::outcome::{
         After, Effect, EventSummary, Outcome, Probe, Recovery, Row, Span, ThresholdEnd, ThresholdResult,
         Totals,
     };
+    use crate::report::sentences;
 
     fn joined(minimum: f64, extra: f64, recovery: Recovery) -> Outcome {
         let mut outcome = Outcome::default();

@@ -4,9 +4,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{card, ci, page};
+use super::{card, ci, page, schema_1, sentences};
 use crate::clock;
-use crate::former::{kept_run, sentences};
 use crate::measure::outcome::{Outcome, Row, SCHEMA_VERSION};
 use crate::measure::result::{Facts, RunResult};
 
@@ -176,7 +175,7 @@ pub(crate) fn read(path: &Path) -> Result<RunResult, ArtefactError> {
         Err(source) => return Err(ArtefactError::Read { path, source }),
     };
     let read = serde_json::from_str::<serde_json::Value>(&text).and_then(|run| match run["schema"].as_u64() {
-        Some(kept_run::SCHEMA) => kept_run::read(&run).map(|outcome| Ok(sentences::read(&outcome))),
+        Some(schema_1::SCHEMA) => schema_1::read(&run).map(|outcome| Ok(sentences::read(&outcome))),
         Some(schema) if schema == u64::from(SCHEMA_VERSION) => serde_json::from_str(&text).map(|outcome| Ok(with_facts(outcome, &run))),
         Some(schema) => Ok(Err(format!(
             "a newer release wrote it: its schema is {schema}, and this release reads up to {SCHEMA_VERSION}"

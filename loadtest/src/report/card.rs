@@ -203,8 +203,8 @@ fn lines(text: &str, indent: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::former::sentences;
     use crate::measure::outcome::{After, EventSummary, Figures, Outcome, Recovery, ThresholdResult};
+    use crate::report::sentences;
 
     #[test]
     fn the_card_begins_with_a_sentence_and_fits_a_terminal() {

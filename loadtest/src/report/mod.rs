@@ -12,6 +12,8 @@ mod expectations;
 mod notes;
 mod overload;
 pub mod page;
+mod schema_1;
+mod sentences;
 mod spans;
 pub(crate) mod survival;
 pub mod table;

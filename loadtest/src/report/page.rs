@@ -224,8 +224,8 @@ pub(crate) fn live_json(outcome: &RunResult) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Series, report};
-    use crate::former::sentences;
     use crate::measure::outcome::{EventSummary, Outcome, ThresholdEnd, ThresholdResult};
+    use crate::report::sentences;
 
     #[test]
     fn a_restart_of_each_server_has_one_mark_per_server() {

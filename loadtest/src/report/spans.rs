@@ -178,8 +178,8 @@ fn cell(metric: &Metric, measured: Option<f64>, forecast: Option<f64>) -> Cell {
 #[cfg(test)]
 mod tests {
     use super::of_phases;
-    use crate::former::sentences;
     use crate::measure::outcome::{Outcome, Totals};
+    use crate::report::sentences;
 
     #[test]
     fn figures_have_titles_and_those_that_are_zero_are_quiet() {

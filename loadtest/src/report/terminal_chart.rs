@@ -217,8 +217,8 @@ fn share_at(points: &[(i64, f64)], gets: &Range<i64>, place: f64) -> Option<f64>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::former::sentences;
     use crate::measure::outcome::{EventSummary, Figures, MissCounts, Row};
+    use crate::report::sentences;
 
     /// A run that loses `lost` of 1,000 hits in each window of the first 30,000 gets after the event.
     fn run(lost: u64) -> Outcome {
