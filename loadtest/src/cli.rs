@@ -16,7 +16,7 @@ use service::mistake::stray_word;
 use self::internal::Addition;
 use crate::cluster::process;
 use crate::report::table::wrapped;
-use crate::{command, entry, former, program};
+use crate::{command, entry, program};
 
 /// The program's name where it is installed.
 const INSTALLED: &str = "hearth";
@@ -148,7 +148,7 @@ enum Command {
     /// Estimate what a resize would cost, cold and warm. Your cluster is not changed
     Resize(Box<command::resize::ResizeArgs>),
     /// Run a scenario, and write a report to ./runs/
-    Run(Box<command::run::RunCommand>),
+    Run(Box<command::run::RunArgs>),
     /// Check a scenario and print its steps. Nothing is started
     Check(command::check::CheckArgs),
     /// Create the report of a finished run again
@@ -167,9 +167,6 @@ enum Command {
     Record(Box<command::record::RecordArgs>),
     /// Describe a trace, print its first rows, or convert it to CSV
     Trace(command::trace::TraceArgs),
-    /// Serve the simulated backing store on its own
-    #[command(hide = true)]
-    Backend(command::backend::BackendArgs),
     /// Explain a metric
     Explain(command::explain::ExplainArgs),
     /// Send a request to an admin address, for health checks. Exit code 0 means success
@@ -248,12 +245,8 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
         .find(|addition| args[1] == addition.command.get_name());
     // Keys, prefixes and the options of other programs must reach their commands exactly as they were typed.
     let is_literal = addition.is_some() || args[1].to_str().is_some_and(is_for_operators);
-    let (args, notes) = match is_literal {
-        true => (args, Vec::new()),
-        false => former::flags::arguments(normalize(is_installed, args)),
-    };
-    for note in notes {
-        eprintln!("{}: {note}", program::name());
+    if !is_literal {
+        args = service::arguments::normalize(command_line(is_installed), args);
     }
     let mut cli = command_line_with(is_installed, additions);
     // clap prints its own message and exits with 2 for a bad command line, or with 0 for `--help`.
@@ -277,7 +270,7 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
         Command::Demo => command::both_ways::main(),
         Command::Playground(args) => command::playground::main(&args),
         Command::Resize(args) => command::resize::main(*args),
-        Command::Run(run) => run.main(),
+        Command::Run(args) => command::run::main(*args),
         Command::Check(args) => command::check::main(&args),
         Command::Report(args) => command::report::main(&args),
         Command::Topology(args) => command::topology::main(&args),
@@ -287,7 +280,6 @@ fn main_with(mut args: Vec<OsString>, additions: &[Addition]) -> ExitCode {
         Command::Forecast(forecast) => forecast.main(),
         Command::Record(args) => command::record::main(&args),
         Command::Trace(args) => command::trace::main(&args),
-        Command::Backend(args) => command::backend::main(&args),
         Command::Explain(args) => command::explain::main(&args),
         Command::Ask(args) => command::ask::ask(&args),
         Command::Leave(args) => command::ask::leave(&args),
@@ -404,31 +396,6 @@ fn called(mut command: clap::Command, name: &str) -> clap::Command {
     })
 }
 
-/// Normalizes the command line before clap parses it. Old flags and the flags of old commands keep their value
-/// even if it is empty.
-fn normalize(is_installed: bool, args: Vec<OsString>) -> Vec<OsString> {
-    fn is_former(flag: &str) -> bool {
-        matches!(flag, "--dashboard" | "--metrics-addr" | "--axis")
-    }
-    fn belongs_to_run(flag: &str) -> bool {
-        let mut command = command_line(false);
-        command.build();
-        let run = command.find_subcommand("run");
-        let mut known = run.into_iter().flat_map(clap::Command::get_arguments);
-        is_former(flag)
-            || known.any(|arg| {
-                let is_named = arg.get_long().is_some_and(|long| flag == format!("--{long}"))
-                    || arg.get_short().is_some_and(|short| flag == format!("-{short}"));
-                is_named && arg.get_num_args().is_some_and(|count| count.min_values() > 0)
-            })
-    }
-    let takes_value = match args.get(1).and_then(|command| command.to_str()) {
-        Some("predict" | "matrix") => belongs_to_run,
-        _ => is_former,
-    };
-    service::arguments::normalize_with(command_line(is_installed), args, takes_value)
-}
-
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;
@@ -489,38 +456,49 @@ mod tests {
     }
 
     #[test]
-    fn each_command_takes_its_servers_under_both_names_and_asks_for_commas() {
-        for command in ["record", "forecast", "topology --router h:9"] {
-            for option in ["--servers", "--nodes"] {
-                let read = |list: &str| {
-                    let line = format!("loadtest {command} {option} {list}");
-                    super::command_line(false).try_get_matches_from(line.split(' '))
-                };
-                read("h:1,h:2").unwrap();
-                let error = super::with_hint(read("h:1 h:2").unwrap_err(), command.as_ref()).to_string();
-                assert!(error.contains("commas"), "{error}");
-            }
-        }
-    }
-
-    #[test]
-    fn record_and_forecast_take_the_names_that_other_commands_use() {
+    fn each_command_asks_for_commas_between_its_servers() {
         for line in [
-            "loadtest record --servers h:1 --duration 5m",
-            "loadtest forecast --servers h:1 --duration 5m",
-            "loadtest forecast --trace mine.csv",
+            "record --servers",
+            "record --nodes",
+            "forecast --servers",
+            "topology --router h:9 --nodes",
         ] {
-            super::command_line(false)
-                .try_get_matches_from(line.split(' '))
-                .unwrap();
+            let read = |list: &str| {
+                let line = format!("loadtest {line} {list}");
+                super::command_line(false).try_get_matches_from(line.split(' '))
+            };
+            read("h:1,h:2").unwrap();
+            let error = super::with_hint(read("h:1 h:2").unwrap_err(), "".as_ref()).to_string();
+            assert!(error.contains("commas"), "{error}");
         }
     }
 
     #[test]
     fn an_empty_value_does_not_swallow_the_next_option() {
-        for (command, flag) in [("run", "--axis"), ("run", "--set"), ("predict", "--set")] {
-            let typed = ["loadtest", command, flag, "", "--embedded"].map(OsString::from);
-            assert_eq!(super::normalize(false, typed.to_vec()), typed);
+        let typed = ["loadtest", "run", "--set", "", "--dry-run"].map(OsString::from);
+        assert_eq!(
+            service::arguments::normalize(super::command_line(false), typed.clone()),
+            typed
+        );
+    }
+
+    #[test]
+    fn live_takes_an_address_or_none() {
+        for (line, address) in [
+            ("run --live 127.0.0.1:8000 a.toml", "127.0.0.1:8000"),
+            ("run a.toml --live", "127.0.0.1:0"),
+        ] {
+            let words = ["loadtest"]
+                .into_iter()
+                .chain(line.split(' '))
+                .map(OsString::from);
+            let args = service::arguments::normalize(super::command_line(false), words);
+            let read = super::command_line(false).try_get_matches_from(args).unwrap();
+            let live = read
+                .subcommand_matches("run")
+                .unwrap()
+                .get_one::<std::net::SocketAddr>("live");
+            assert_eq!(live.unwrap().to_string(), address);
         }
     }
 

@@ -24,8 +24,6 @@ pub mod forecast;
 
 pub mod document;
 
-pub mod former;
-
 pub mod scenario;
 
 pub mod fleet;

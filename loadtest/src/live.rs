@@ -2,7 +2,6 @@
 //! while a client polls them.
 
 use std::cell::{Cell, RefCell};
-use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,9 +12,10 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use indicatif::{ProgressBar, ProgressStyle};
+use service::exposition::Exposition;
 
 use crate::clock;
-use crate::former;
+use crate::measure::event::clause;
 use crate::measure::metrics::{METRICS, View};
 use crate::measure::result::RunResult;
 use crate::number::{count, percent, seconds, short_count, whole};
@@ -148,34 +148,46 @@ fn json(page: &Page) -> ([(axum::http::HeaderName, &'static str); 1], String) {
     ([(CONTENT_TYPE, "application/json")], text)
 }
 
-/// Renders all metrics of the run and its phases as gauges. The first scrape is empty, because no snapshot
-/// exists yet.
-fn metrics(page: &Page) -> String {
-    let Some(outcome) = page.latest_snapshot() else {
-        return String::new();
-    };
-    let phases = outcome.measured.phases.iter().map(|phase| phase.name.as_str());
+/// The first scrape is empty, because no snapshot exists yet.
+fn metrics(page: &Page) -> Exposition {
+    page.latest_snapshot()
+        .map_or_else(Exposition::default, |run| exposition(&run))
+}
+
+/// All metrics of the run and its phases as gauges, and the time of each event.
+fn exposition(run: &RunResult) -> Exposition {
+    let phases = run.measured.phases.iter().map(|phase| phase.name.as_str());
     let phases: Vec<&str> = std::iter::once("").chain(phases).collect();
-    let mut out = String::new();
+    let mut page = Exposition::default();
     for metric in METRICS {
-        let name = format!("loadtest_{}", metric.name.replace('.', "_"));
-        let _ = writeln!(out, "# HELP {name} {}\n# TYPE {name} gauge", metric.help);
-        for (phase, predicted) in phases.iter().flat_map(|phase| [(phase, false), (phase, true)]) {
-            let value = View::of(&outcome, phase, predicted).and_then(|view| metric.value(&view));
-            if let Some(value) = value {
-                let value = if value.is_infinite() {
-                    "+Inf".to_owned()
-                } else {
-                    value.to_string()
-                };
-                let _ = writeln!(
-                    out,
-                    "{name}{{phase=\"{phase}\",predicted=\"{predicted}\"}} {value}"
-                );
+        page.metric(
+            &format!("loadtest_{}", metric.name.replace('.', "_")),
+            "gauge",
+            metric.help,
+        );
+        for (phase, predicted) in phases.iter().flat_map(|phase| [(*phase, false), (*phase, true)]) {
+            if let Some(value) = View::of(run, phase, predicted).and_then(|view| metric.value(&view)) {
+                page.record(&[("phase", phase), ("predicted", &predicted.to_string())], value);
             }
         }
     }
-    out + &former::prometheus::of_result(&outcome)
+    page.metric(
+        "loadtest_event_timestamp_seconds",
+        "gauge",
+        "When an event was carried out, Unix time",
+    );
+    for (event, facts) in run.events() {
+        let node = facts.label.servers().first().map_or("", String::as_str);
+        let text = clause(&event.action, &facts.label);
+        let labels = [
+            ("action", event.action.as_str()),
+            ("node", node),
+            ("event", &event.label),
+            ("text", &text),
+        ];
+        page.record(&labels, run.started_unix_seconds as f64 + event.at_seconds);
+    }
+    page
 }
 
 impl Observer for Live {
@@ -318,7 +330,9 @@ fn line(rates: &[f64]) -> String {
 mod tests {
     use std::time::Duration;
 
-    use super::{line, logged, plain, state};
+    use super::{RunResult, exposition, line, logged, plain, state};
+    use crate::measure::label::Label;
+    use crate::measure::outcome::EventSummary;
     use crate::runner::Progress;
 
     #[test]
@@ -334,6 +348,29 @@ mod tests {
         );
         assert_eq!(state(&with(0.95), Some(Duration::ZERO)), "FAILING");
         assert_eq!(line(&[0.5, 0.75, 1.0]), "▁▅█");
+    }
+
+    #[test]
+    fn a_scrape_has_the_figures_of_the_run_and_the_time_of_each_event() {
+        let mut run = RunResult::default();
+        run.started_unix_seconds = 1_800_000_000;
+        run.measured.run.totals.misses = 3;
+        let event = EventSummary {
+            action: "mark".to_owned(),
+            at_seconds: 2.5,
+            ..EventSummary::default()
+        };
+        run.add_event(event, Label::Text("deploy".to_owned()), 2.5);
+        let text = exposition(&run).text();
+        for sample in [
+            r#"loadtest_misses{phase="",predicted="false"} 3"#,
+            r#"text="deploy"} 1800000002.5"#,
+        ] {
+            assert!(
+                text.lines().any(|line| line.ends_with(sample)),
+                "{sample}: {text}"
+            );
+        }
     }
 
     #[test]

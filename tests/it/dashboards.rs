@@ -380,7 +380,7 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
     for name in prometheus
         .names()
         .iter()
-        .filter(|name| name.starts_with("loadtest_misses_") && !name.ends_with("_total"))
+        .filter(|name| name.starts_with("loadtest_misses_"))
     {
         assert!(of_load_test.contains(name), "no line shows the reason {name}");
     }

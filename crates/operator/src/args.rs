@@ -77,7 +77,7 @@ pub struct Target {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Wait {
     /// Longest time to wait. The change goes on afterwards. Example: 10m [default: no limit]
-    #[arg(long, alias = "timeout", value_name = "TIME", value_parser = service::amount::time)]
+    #[arg(long, value_name = "TIME", value_parser = service::amount::time)]
     pub(crate) within: Option<Duration>,
     #[command(flatten)]
     pub(crate) target: Target,

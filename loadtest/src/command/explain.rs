@@ -4,13 +4,10 @@ use service::nearest;
 
 use super::refuse;
 use crate::exit::Exit;
-use crate::former;
 use crate::measure::metrics::METRICS;
 
 /// The manual's table of the metrics that routers and servers export. It is generated from the programs.
 const EXPORTED: &str = include_str!("../../../docs/reference/metrics.md");
-/// The manual's tables of former names, each beside its present one.
-const FORMER_NAMES: &str = include_str!("../../../docs/reference/former-names.md");
 
 /// The arguments of `loadtest explain`.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -47,15 +44,16 @@ fn meanings(asked: &str) -> Vec<String> {
     // `evicted` is a miss reason.
     let of_phase = asked.split_once('.').map_or("", |(_, metric)| metric);
     let exact = |name: &str| name == asked || name == of_phase;
-    let metrics = || METRICS.iter().chain(former::metrics::METRICS);
     let line = |name: &str, help: &str| format!("{name}: {help}\n");
-    let mut found: Vec<String> = metrics()
+    let mut found: Vec<String> = METRICS
+        .iter()
         .filter(|metric| exact(metric.name))
         .map(|metric| line(metric.name, metric.help))
         .collect();
     let reason = format!("misses.{asked}");
     found.extend(
-        metrics()
+        METRICS
+            .iter()
             .filter(|metric| metric.name == reason)
             .map(|metric| line(metric.name, metric.help)),
     );
@@ -68,7 +66,8 @@ fn meanings(asked: &str) -> Vec<String> {
     if found.is_empty() {
         let family = format!("{asked}.");
         found.extend(
-            metrics()
+            METRICS
+                .iter()
                 .filter(|metric| metric.name.starts_with(&family))
                 .map(|metric| line(metric.name, metric.help)),
         );
@@ -79,26 +78,18 @@ fn meanings(asked: &str) -> Vec<String> {
     found
 }
 
-/// The rows of a page's tables that have `N` cells and begin with a name.
-fn rows<const N: usize>(page: &'static str) -> impl Iterator<Item = [&'static str; N]> {
-    page.lines().filter_map(|line| {
-        let cells = line.strip_prefix("| `")?.strip_suffix(" |")?.splitn(N, " | ");
-        let mut cells: [&str; N] = Vec::from_iter(cells).try_into().ok()?;
-        cells[0] = cells[0].trim_end_matches('`');
-        Some(cells)
-    })
-}
-
 /// The name, type and meaning of each metric of routers and servers.
 fn exported() -> impl Iterator<Item = [&'static str; 3]> {
-    rows(EXPORTED)
+    EXPORTED.lines().filter_map(|line| {
+        let (name, rest) = line.strip_prefix("| `")?.strip_suffix(" |")?.split_once(" | ")?;
+        let (kind, help) = rest.split_once(" | ")?;
+        Some([name.trim_end_matches('`'), kind, help])
+    })
 }
 
 /// Explains a series as a query or `/metrics` writes it, or else all metrics that begin with these words.
 fn exported_meanings(asked: &str) -> Vec<String> {
     let asked = asked.split('{').next().unwrap_or_default();
-    let present = rows(FORMER_NAMES).find(|[former, _]| *former == asked);
-    let asked = present.map_or(asked, |[_, present]| present.trim_matches('`'));
     let parts = ["_bucket", "_sum", "_count"];
     let histogram = parts.iter().find_map(|part| asked.strip_suffix(part));
     let family = format!("{}_", asked.trim_end_matches('_'));
@@ -139,12 +130,10 @@ mod tests {
     }
 
     #[test]
-    fn metrics_reasons_and_exit_codes_are_explained_by_old_names_too() {
+    fn metrics_reasons_and_exit_codes_are_explained() {
         for (asked, says) in [
             ("steady.hit_rate.min", "hit_rate.min"),
-            ("remap.key_fraction", "`remapped`"),
-            ("miss_debt", "`excess_misses`"),
-            ("recovery_95", "recovery_95.requests"),
+            ("recovery", "recovery.gets"),
             ("evicted", "misses.evicted"),
             ("99", "threshold"),
             (
@@ -152,7 +141,6 @@ mod tests {
                 "router_gets_total (counter): ",
             ),
             ("cache_node_command_seconds_bucket", "(histogram)"),
-            ("cache_node_items_lost_total", "cache_node_items_removed_total"),
             ("router_server", "router_server_evictions_total"),
         ] {
             assert!(meanings(asked).concat().contains(says), "{asked}");

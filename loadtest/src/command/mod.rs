@@ -2,7 +2,6 @@
 //! returns an exit code.
 
 pub mod ask;
-pub mod backend;
 pub mod bench;
 pub mod both_ways;
 pub mod check;

@@ -17,8 +17,6 @@ const START_BYTES: u64 = 64;
 pub(super) enum Content {
     Json,
     Page,
-    Junit,
-    Series,
     Recording,
     Trace,
 }
@@ -33,8 +31,6 @@ impl Content {
         match self {
             Self::Json => is_named("json") || start.starts_with('{'),
             Self::Page => is_named("html") || start.starts_with("<!doctype html>"),
-            Self::Junit => is_named("xml") || start.starts_with("<?xml"),
-            Self::Series => start.starts_with("t,"),
             Self::Recording => start.starts_with(HEADER.trim_end()),
             Self::Trace => start.replace("value_size", "size").starts_with(HEADER),
         }
@@ -44,8 +40,6 @@ impl Content {
         match self {
             Self::Json => "JSON",
             Self::Page => "a web page",
-            Self::Junit => "a JUnit report",
-            Self::Series => "the series of a run",
             Self::Recording => "a recording",
             Self::Trace => "a converted trace",
         }

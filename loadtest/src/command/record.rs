@@ -38,7 +38,7 @@ pub struct RecordArgs {
     #[arg(long, value_name = "NAME")]
     pub client: Option<HashKind>,
     /// Duration. Meanwhile, the servers need up to 70 % more CPU time. Example: --for 5m
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "60s", value_parser = quantity::time)]
+    #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = quantity::time)]
     pub length: Duration,
     /// Share of the keys to record. `resize` and `forecast` then use that share of the memory. Example: --keep 0.1
     #[arg(long, value_name = "SHARE", default_value = "1", value_parser = share)]

@@ -20,66 +20,27 @@ use crate::live::{Live, Show};
 use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 use crate::model::scale::Purpose;
+use crate::program;
 use crate::report::compare::{Comparison, Runs};
 use crate::report::{self, Artefacts, Verdict, card};
 use crate::runner::{self, Meter, Prepared, RunError, Stage};
 use crate::scenario::{self, Diagnostic, Length, Scenario, Source, threshold};
-use crate::{former, program};
 
 /// Limit on `--vary` combinations. More is probably a mistake, because each run takes a minute or two.
 const COMBINATIONS_MAX: usize = 64;
 
 /// The file name with which `--json` prints the figures.
 const STDOUT: &str = "-";
-const JSON_HELP: &str = "Write the figures as JSON, as in the run.json of a run. Without a file, they take the place of \
-                         the text on stdout. Example: --dry-run --json figures.json";
-
-/// The command line of `loadtest run`: the arguments of a scenario, and the router that takes the place of its cluster.
-#[derive(Debug, Clone, clap::Args)]
-#[command(mut_arg("scenario", |arg| arg.default_value_if("router", ArgPredicate::IsPresent, "builtin:traffic")))]
-#[command(mut_arg("json", |arg| arg.hide(false).num_args(0..=1).default_missing_value(STDOUT).help(JSON_HELP)))]
-pub(crate) struct RunCommand {
-    #[command(flatten)]
-    args: RunArgs,
-    /// Send the requests to your own router, at the address that clients use or at its admin address. It needs no scenario, but --allow-writes. Example: --router 127.0.0.1:11311
-    #[arg(long, value_name = "HOST:PORT", conflicts_with = "dry_run")]
-    router: Option<String>,
-}
-
-impl RunCommand {
-    /// For a command line without a scenario: in `run --json mine.toml`, the word after `--json` is the scenario.
-    pub(crate) fn find_scenario_after_json(&mut self) {
-        let is_scenario = |path: &&mut PathBuf| {
-            path.extension()
-                .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
-                || path.to_string_lossy().starts_with("builtin:")
-                || Content::Json.would_destroy(path)
-        };
-        if let Some(path) = self.args.former.json.as_mut().filter(is_scenario) {
-            self.args.scenario = std::mem::replace(path, STDOUT.into())
-                .to_string_lossy()
-                .into_owned();
-        }
-    }
-
-    pub(crate) fn main(mut self) -> Exit {
-        let setting = self.router.map(|router| {
-            let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
-            format!(
-                "cluster={{ mode = \"attach\", router = {} }}",
-                toml::Value::from(router)
-            )
-        });
-        self.args.overrides.set.splice(0..0, setting.clone());
-        run(&self.args, setting.as_deref()).unwrap_or_else(|exit| exit)
-    }
-}
 
 /// The arguments of `loadtest run`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArgs {
     /// A scenario file, or `builtin:NAME` (see `loadtest list`)
-    #[arg(value_name = "FILE|builtin:NAME", default_value = "builtin:trace-c52")]
+    #[arg(
+        value_name = "FILE|builtin:NAME",
+        default_value = "builtin:trace-c52",
+        default_value_if("router", ArgPredicate::IsPresent, "builtin:traffic")
+    )]
     pub scenario: String,
     #[command(flatten)]
     pub overrides: scenario::Overrides,
@@ -107,45 +68,38 @@ pub struct RunArgs {
     /// Keep the servers running after the run, until you press Ctrl-C. Their addresses are printed
     #[arg(long)]
     pub keep_cluster: bool,
+    /// Write the figures as JSON, as in the run.json of a run. Without a file, they take the place of the text on stdout. Example: --dry-run --json figures.json
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
+    pub json: Option<PathBuf>,
+    /// Send the requests to your own router, at the address that clients use or at its admin address. It needs no scenario, but --allow-writes. Example: --router 127.0.0.1:11311
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "dry_run")]
+    pub router: Option<String>,
     #[command(flatten)]
     pub access: AccessArgs,
-    #[command(flatten)]
-    pub former: former::flags::RunFlags,
 }
 
 impl RunArgs {
-    fn prints_json(&self) -> bool {
-        self.former.json.as_deref() == Some(Path::new(STDOUT))
+    /// For a command line without a scenario: in `run --json mine.toml`, the word after `--json` is the scenario.
+    pub(crate) fn find_scenario_after_json(&mut self) {
+        let is_scenario = |path: &&mut PathBuf| {
+            path.extension()
+                .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
+                || path.to_string_lossy().starts_with("builtin:")
+                || Content::Json.would_destroy(path)
+        };
+        if let Some(path) = self.json.as_mut().filter(is_scenario) {
+            self.scenario = std::mem::replace(path, STDOUT.into())
+                .to_string_lossy()
+                .into_owned();
+        }
     }
 
-    fn check_outputs(&self) -> Result<(), Exit> {
-        let flags = &self.former;
-        let inputs = Vec::from_iter(
-            [Path::new(&self.scenario)]
-                .into_iter()
-                .chain(flags.baseline.as_deref()),
-        );
-        for (option, path, content) in [
-            (
-                "--json",
-                if self.prints_json() {
-                    None
-                } else {
-                    flags.json.clone()
-                },
-                Content::Json,
-            ),
-            ("--html", flags.html.clone(), Content::Page),
-            ("--junit", flags.junit.clone(), Content::Junit),
-            (
-                "--csv",
-                flags.csv.as_ref().map(|directory| directory.join("series.csv")),
-                Content::Series,
-            ),
-        ] {
-            path.map_or(Ok(()), |path| output::check(option, &path, content, &inputs))?;
-        }
-        Ok(())
+    fn prints_json(&self) -> bool {
+        self.json.as_deref() == Some(Path::new(STDOUT))
+    }
+
+    fn json_file(&self) -> Option<&Path> {
+        self.json.as_deref().filter(|path| *path != Path::new(STDOUT))
     }
 
     /// Prints a report for people. It gives way to JSON.
@@ -160,8 +114,16 @@ impl RunArgs {
 
 /// Runs the scenario and reports.
 #[must_use]
-pub fn main(args: &RunArgs) -> Exit {
-    run(args, None).unwrap_or_else(|exit| exit)
+pub fn main(mut args: RunArgs) -> Exit {
+    let setting = args.router.as_ref().map(|router| {
+        let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
+        format!(
+            "cluster={{ mode = \"attach\", router = {} }}",
+            toml::Value::from(router)
+        )
+    });
+    args.overrides.set.splice(0..0, setting.clone());
+    run(&args, setting.as_deref()).unwrap_or_else(|exit| exit)
 }
 
 /// Prints a mistake under the name of the option that the user has typed. `of_router` is the setting that stands for
@@ -197,25 +159,21 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
             load(&args.scenario, overrides).map_err(|diagnostic| tell(diagnostic, args, of_router))?;
         super::check_options(&args.scenario, &scenario).map(|()| scenario)
     };
-    args.check_outputs()?;
+    if let Some(path) = args.json_file() {
+        output::check("--json", path, Content::Json, &[Path::new(&args.scenario)])?;
+    }
     let first = load(&args.overrides)?;
     super::warn_of_missing_units(&first);
     let of_real_runs = [
         ("--live", args.live.is_some()),
         ("--prom", args.prom.is_some()),
         ("--keep-cluster", args.keep_cluster),
-        ("--html", args.former.html.is_some()),
-        ("--junit", args.former.junit.is_some()),
-        ("--csv", args.former.csv.is_some()),
     ];
     for (flag, _) in of_real_runs
         .iter()
         .filter(|(_, is_given)| *is_given && args.dry_run)
     {
         eprintln!("{}: {flag} has no effect with --dry-run", program::name());
-    }
-    for flag in args.former.without_effect() {
-        eprintln!("{}: {flag} has no effect any more", program::name());
     }
     let vary = match &args.vary[..] {
         [] => first.vary,
@@ -314,37 +272,12 @@ fn run(args: &RunArgs, of_router: Option<&str>) -> Result<Exit, Exit> {
         if args.dry_run {
             comparison.sentence.insert_str(0, "Simulated: ");
         }
-        match super::compare::conclude(
-            &finished,
-            &comparison,
-            &args.former.fail_on,
-            page.as_deref(),
-            |text| args.print(&format!("\n{text}")),
-        ) {
+        match super::compare::conclude(&finished, &comparison, &[], page.as_deref(), |text| {
+            args.print(&format!("\n{text}"))
+        }) {
             Exit::Pass => {}
             failed => return Ok(failed),
         }
-    }
-    if let (Some(baseline), [group], false) = (&args.former.baseline, &finished[..], args.dry_run) {
-        let before = report::read(baseline).map_err(|error| refuse(&error, Exit::BadInput))?;
-        let name = baseline
-            .file_name()
-            .map_or_else(String::new, |name| name.to_string_lossy().into_owned());
-        let groups = [
-            Runs {
-                name,
-                runs: vec![before],
-            },
-            group.clone(),
-        ];
-        let page = args.out.join("comparison.html");
-        worst = worst.max(super::compare::conclude(
-            &groups,
-            &Comparison::of(&groups),
-            &args.former.fail_on,
-            Some(&page),
-            |text| args.print(text),
-        ));
     }
     Ok(worst)
 }
@@ -374,7 +307,7 @@ fn write_json(args: &RunArgs, groups: &[Runs]) -> Result<(), Exit> {
     if !args.dry_run && !args.prints_json() {
         return Ok(());
     }
-    let Some(path) = &args.former.json else {
+    let Some(path) = &args.json else {
         return Ok(());
     };
     let runs = groups
@@ -522,7 +455,8 @@ pub(super) fn in_one_line(
         prom: None,
         keep_cluster: false,
         access: AccessArgs::default(),
-        former: former::flags::RunFlags::default(),
+        json: None,
+        router: None,
     };
     let requests = scenario.phases.iter().map(|phase| match phase.length {
         Length::Requests(count) => count,
@@ -608,16 +542,11 @@ fn one(
             listening.abort();
             Ok(outcome)
         };
-        let mut outcome = run.await.map_err(report_run_error)?;
-        for label in &args.former.label {
-            outcome.environment += &format!("; {label}");
-        }
+        let outcome = run.await.map_err(report_run_error)?;
         let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
         artefacts.write(&outcome).map_err(failed)?;
-        for (name, copy) in args.former.copies() {
-            if copy != Path::new(STDOUT) {
-                artefacts.copy(name, &copy).map_err(failed)?;
-            }
+        if let Some(path) = args.json_file() {
+            artefacts.copy("run.json", path).map_err(failed)?;
         }
         Ok((outcome, artefacts.report_html()))
     })

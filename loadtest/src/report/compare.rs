@@ -13,7 +13,6 @@ use super::overload;
 use super::spans::{read, shown, twin};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
-use crate::former;
 use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 
@@ -500,7 +499,7 @@ impl Limit {
             .find(|phase| !phase.is_empty() && name.starts_with(&format!("{phase}.")));
         let phase = phase.copied().unwrap_or_default();
         let metric = name[phase.len()..].trim_start_matches('.');
-        let metric = find(metric).or_else(|| former::metrics::find(metric));
+        let metric = find(metric);
         let change_text = change[1..].trim().replace('−', "-");
         let sign = if change_text.starts_with('-') { -1.0 } else { 1.0 };
         let size = quantity::of_metric(change_text.strip_prefix(['-', '+']).unwrap_or(&change_text));
@@ -1152,17 +1151,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_beyond_a_limit_is_told_also_by_old_names() {
+    fn a_change_beyond_a_limit_is_reported() {
         let groups = [group("a", &[9_000]), group("b", &[8_950]), group("c", &[8_000])];
         let comparison = Comparison::of(&groups);
         for (wanted, count) in [
             ("hit_rate < -1pp", 1),
             ("hit_rate<-0.1pp", 2),
-            ("effective_hit_rate < -1%", 2),
+            ("hit_rate < -1%", 1),
             ("hit_rate > 0", 0),
             ("misses > 100%", 0),
         ] {
-            // A run without gets has no effective hit rate, which counts as a violation.
             assert_eq!(
                 violations(&groups, &comparison, wanted).unwrap().len(),
                 count,

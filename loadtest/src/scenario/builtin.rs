@@ -1,7 +1,5 @@
 //! The scenarios that come with the program; each takes at most three minutes and 5,000 requests a second.
 
-use crate::former;
-
 macro_rules! builtins {
     ($($name:literal)*) => {
         /// The name and TOML of each built-in scenario, in the order that `list` shows them.
@@ -20,16 +18,14 @@ const UNLISTED: &[(&str, &str)] = &[
     ("traffic", include_str!("unlisted/traffic.toml")),
 ];
 
-/// Returns the TOML of a built-in scenario, including old ones that are no longer listed.
+/// Returns the TOML of a built-in scenario.
 #[must_use]
 pub fn text(name: &str) -> Option<&'static str> {
-    let listed = BUILTINS
+    let found = BUILTINS
         .iter()
         .chain(UNLISTED)
         .find(|(builtin, _)| *builtin == name);
-    listed
-        .map(|(_, text)| *text)
-        .or_else(|| former::builtins::text(name))
+    found.map(|(_, text)| *text)
 }
 
 #[must_use]

@@ -18,7 +18,6 @@ use super::{
 };
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
-use crate::former;
 use crate::quantity;
 
 /// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
@@ -119,6 +118,15 @@ impl Places<'_> {
 
 /// Deserializes and validates a merged TOML tree into a `Scenario`.
 pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
+    // The nearest key by spelling is `replicated`, which means something else.
+    if let Some(replicas) = root.get("cluster").and_then(|cluster| cluster.get("replicas")) {
+        let message = "unknown key `replicas` in [cluster]";
+        return Err(Diagnostic::new(
+            &replicas.origin,
+            message,
+            "did you mean `copies`?",
+        ));
+    }
     let mut written = with_actions(root)?;
     let has_members = members::take(&mut written)?;
     let mut file: File = de::read(&written)?;
@@ -495,9 +503,8 @@ fn thresholds(
         thresholds.push(one_threshold(entry.expr, entry.why, &place, scenario)?);
     }
     for text in &overrides.threshold {
-        let expr = former::metrics::expression(text);
         let place = flag_origin("--threshold", text);
-        thresholds.push(one_threshold(expr, String::new(), &place, scenario)?);
+        thresholds.push(one_threshold(text.clone(), String::new(), &place, scenario)?);
     }
     if scenario.cluster.mode == Mode::Attach {
         // The hit rate of an existing cluster cannot be predicted, because its contents are unknown. Drop

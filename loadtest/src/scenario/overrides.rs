@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::document::diagnostic::{Diagnostic, Origin, Source};
 use crate::document::tree::{self, Node, Value};
-use crate::former;
 
 pub(super) type Result<T> = std::result::Result<T, Diagnostic>;
 
@@ -35,8 +34,6 @@ pub struct Overrides {
     /// Allow events that flush or change a cluster that loadtest did not start, and `exec` events, which run a shell command
     #[arg(long)]
     pub allow_destructive: bool,
-    #[command(flatten)]
-    pub former: former::flags::ScenarioFlags,
 }
 
 fn factor(text: &str) -> std::result::Result<f64, String> {
@@ -86,7 +83,7 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
             ));
         };
         let value = tree::parse_value(&whole.source, path.len() + 1..text.len())?;
-        let path: Vec<_> = former::scenario::path(path.trim())
+        let path: Vec<_> = path
             .split('.')
             .map(|key| (key.trim().to_owned(), whole.clone()))
             .collect();
@@ -100,7 +97,6 @@ pub(super) fn change(root: &mut Node, overrides: &Overrides) -> Result<()> {
             drop_other_lengths(root, phase, length);
         }
     }
-    change_by_former_flags(root, &overrides.former)?;
     if let Some(seed) = overrides.seed {
         put(
             root,
@@ -148,39 +144,4 @@ fn spell_out_ttl(root: &mut Node) {
         let base = std::mem::replace(&mut ttl.value, Value::Table(Vec::new()));
         ttl.put("base", base);
     }
-}
-
-/// Applies the old flags `--rate`, `--embedded` and `--duration` as the equivalent settings.
-fn change_by_former_flags(root: &mut Node, flags: &former::flags::ScenarioFlags) -> Result<()> {
-    if let Some(rate) = flags.rate {
-        let origin = flag_origin("--rate", &rate.to_string());
-        put(root, &["load", "rate"], Value::Float(rate), &origin)?;
-    }
-    if flags.embedded {
-        let origin = flag_origin("--embedded", "--embedded");
-        put(
-            root,
-            &["cluster", "mode"],
-            Value::String("embedded".to_owned()),
-            &origin,
-        )?;
-    }
-    if let Some(duration) = &flags.duration {
-        let origin = flag_origin("--duration", duration);
-        let value = Value::String(duration.clone());
-        let node = Node {
-            origin: origin.clone(),
-            value,
-        };
-        if !former::scenario::set_duration(root, &node) {
-            let expected =
-                "expected a phase with kind = \"measure\" and a duration; or use --set phase.NAME.requests=N";
-            return Err(Diagnostic::new(
-                &origin,
-                "this scenario has no measuring phase with a duration",
-                expected,
-            ));
-        }
-    }
-    Ok(())
 }

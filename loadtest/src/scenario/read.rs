@@ -7,7 +7,7 @@ use super::overrides::{Overrides, Result, change, flag_origin, put, source};
 use super::{Bucket, Scenario, builtin, checked, unused};
 use crate::document::diagnostic::{Diagnostic, Origin, Source, one_of};
 use crate::document::tree::{self, Entry, Node, Value};
-use crate::{former, program, text};
+use crate::{program, text};
 
 /// Maximum size of a scenario file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -191,6 +191,29 @@ fn list_sections(root: &mut Node) {
     }
 }
 
+/// `restart_node` is short for `stop_node` with `down = "1s"`.
+fn spell_out_restarts(root: &mut Node) {
+    for event in root.get_mut("event").map(Node::items_mut).unwrap_or_default() {
+        if event.get("do").and_then(Node::text) != Some("restart_node") {
+            continue;
+        }
+        if event.get("down").is_none() {
+            event.put("down", Value::String("1s".to_owned()));
+        }
+        event.put("do", Value::String("stop_node".to_owned()));
+    }
+}
+
+/// A `mix` of TTLs replaces `base`, which may be inherited. Returns the entry for the list of settings without effect.
+fn drop_ttl_base(root: &mut Node) -> Option<String> {
+    let ttl = root.get_mut("workload")?.get_mut("ttl")?;
+    if ttl.get("mix")?.items().is_empty() {
+        return None;
+    }
+    ttl.take("base")?;
+    Some("workload.ttl.base (beside `mix`)".to_owned())
+}
+
 /// Applies a preset's defaults to `[workload]`. A `mix` or `ttl` in the scenario replaces the preset's
 /// completely, because a partial merge would be inconsistent.
 fn fill_in_preset(root: &mut Node) -> Result<()> {
@@ -267,11 +290,12 @@ fn check(root: Node, overrides: &Overrides) -> Result<Scenario> {
     })
 }
 
-/// Applies flag overrides, translates old settings and fills in presets, and then validates the scenario.
+/// Applies flag overrides and fills in presets, and then validates the scenario.
 fn validate(mut root: Node, overrides: &Overrides) -> Result<Scenario> {
     list_sections(&mut root);
     change(&mut root, overrides)?;
-    let mut without_effect = former::scenario::translate(&mut root);
+    spell_out_restarts(&mut root);
+    let mut without_effect = Vec::from_iter(drop_ttl_base(&mut root));
     read_buckets(&mut root)?;
     fill_in_preset(&mut root)?;
     let scenario = checked::scenario(&root, overrides)?;

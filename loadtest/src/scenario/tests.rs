@@ -421,130 +421,36 @@ fn values_are_taken_as_people_write_them() {
 }
 
 #[test]
-fn every_former_built_in_is_still_a_scenario() {
-    let names = crate::former::builtins::names();
-    assert_eq!(names.len(), 21);
-    for name in names {
-        let scenario =
-            load(&format!("builtin:{name}"), &Overrides::default()).unwrap_or_else(|error| panic!("{error}"));
-        let again = from_text("again.toml", &scenario.toml, &Overrides::default())
-            .unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!(again.phases, scenario.phases, "{name}");
-        assert!(
-            again.without_effect.is_empty(),
-            "{name}: what is written out has today's form"
-        );
-    }
+fn a_restart_is_a_stop_that_lasts_a_second() {
+    let action = |event: &str| {
+        let text = format!("[[event]]\nat = \"p\"\n{event}");
+        checked(&text, &Overrides::default()).events.remove(0).action
+    };
+    assert_eq!(
+        action("do = 'restart_node'"),
+        action("do = 'stop_node'\ndown = '1s'")
+    );
+    assert_eq!(
+        action("do = 'restart_node'\ndown = '3s'"),
+        action("do = 'stop_node'\ndown = '3s'")
+    );
 }
 
 #[test]
-fn a_scenario_of_an_earlier_release_is_translated() {
-    let text = r#"
-        theory = "moved keys go cold"
-        [cluster]
-        mode = "embedded"
-        nodes = 4
-        hash = "ring"
-        vnodes = 40
-        on_node_down = "gutter(1)"
-        router = true
-        [workload]
-        popularity = { dist = "hotspot", data = 0.2, ops = 0.8 }
-        ttl = { base = "60s", jitter = 0.0, mix = [] }
-        verify = "always"
-        fill = "versioned"
-        [load]
-        rate = 5000
-        stages = [{ target = 5000, duration = "2s" }, { target = 3000, duration = "1s" }]
-        retries = { max = 2, backoff = "10ms", budget = 0.2 }
-        threads = 1
-        [backend]
-        queue = { max = 250, order = "fifo" }
-        scatter = 1
-        [check]
-        sample_keys = 2000
-        [[event]]
-        at = "p+1s"
-        do = "kill_node"
-        node = "node2"
-        signal = "kill"
-        [[event]]
-        at = "p+3s"
-        do = "start_node"
-        node = "node2"
-        [[event]]
-        at = "p+4s"
-        do = "shed"
-        fraction = 0.5
-        over = "2s"
-        [[event]]
-        at = "p+5s"
-        do = "partition"
-        [[event]]
-        at = "p+6s"
-        do = "heal"
-        [[event]]
-        at = "p+7s"
-        do = "remove_node"
-        count = 2
-        [[threshold]]
-        expr = "p99('p') < 50ms and p.hit_rate.first_5k > 0 and p.recovery_95.seconds < 40"
-        [[threshold]]
-        expr = "skew.items < 1.1"
-    "#;
-    let scenario = checked(text, &Overrides::default());
-    let actions: Vec<&str> = scenario.events.iter().map(|event| event.action.name()).collect();
-    let expected = [
-        "stop_node",
-        "start_node",
-        "load",
-        "load",
-        "network",
-        "network",
-        "remove_node",
-        "remove_node",
-        "load",
-    ];
-    assert_eq!(actions, expected);
-    assert_eq!(scenario.cluster.hash.to_string(), "ring:40");
-    assert_eq!((scenario.load.retries, scenario.backend.queue), (2, 250));
-    assert_eq!(scenario.workload.ttl.as_ref().unwrap().jitter, None);
-    assert!(
-        matches!(&scenario.workload.popularity, Popularity::Histogram { buckets } if buckets.len() == 2 && buckets[0].keys == 20_000)
+fn a_mix_of_ttls_replaces_the_base() {
+    let scenario = checked(
+        "[workload]\nttl = \"5m\"",
+        &with(&["workload.ttl.mix=[\"1h:1\"]"]),
     );
-    assert_eq!(scenario.thresholds.len(), 1);
-    assert!(scenario.description.contains("go cold"));
-    let without_effect = scenario.without_effect.join("; ");
-    for setting in ["versioned", "load.retries.budget", "skew.items"] {
-        assert!(without_effect.contains(setting), "{without_effect}");
-    }
-    assert_eq!(scenario.without_effect.len(), 3, "{without_effect}");
+    assert_eq!(scenario.workload.ttl.unwrap().base, None);
+    assert!(scenario.without_effect.concat().starts_with("workload.ttl.base"));
+}
 
-    let matrix = r#"
-        name = "m"
-        [cluster]
-        router = {}
-        [matrix]
-        hash = ["modulo", "jump"]
-        tolerance = 0.015
-        [[matrix.case]]
-        name = "add"
-        nodes = 3
-        do = "add_node"
-        warm_requests = 500
-        expected = [{ hash = "any", warm = 0.8 }]
-        [[matrix.case]]
-        name = "flush"
-        nodes = 3
-        do = "flush"
-        delay = "0s"
-    "#;
-    let scenario =
-        from_text("m.toml", matrix, &Overrides::default()).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!((scenario.phases.len(), scenario.vary.len()), (3, 2));
-    let second = format!("event={}", scenario.vary[1].1[1]);
-    let again = from_text("m.toml", matrix, &with(&[&second])).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(again.events[0].action.name(), "flush");
+#[test]
+fn the_number_of_replicas_is_called_copies() {
+    let text = format!("name = \"t\"\n{PHASE}");
+    let told = from_text("t.toml", &text, &with(&["cluster.replicas=2"])).unwrap_err();
+    assert!(told.to_string().contains("`copies`"), "{told}");
 }
 
 #[test]
@@ -563,23 +469,6 @@ fn a_check_names_the_permissions_that_a_run_needs() {
         told.contains("--allow-remote --allow-destructive --allow-writes"),
         "{told}"
     );
-}
-
-#[test]
-fn the_translation_leaves_a_file_in_todays_form_alone() {
-    let zero = EVERYTHING.replace("jitter = 0.1", "jitter = 0.0")
-        + "[[event]]\nat = \"p\"\ndo = \"remove_node\"\ncount = 2\n";
-    let built_in = builtin::names().into_iter().filter_map(builtin::text);
-    for text in built_in.map(str::to_owned).chain([EVERYTHING.to_owned(), zero]) {
-        let mut root =
-            crate::document::tree::parse(&super::overrides::source("t.toml", &text, true)).unwrap();
-        let before = root.document();
-        assert_eq!(
-            crate::former::scenario::translate(&mut root),
-            Vec::<String>::new()
-        );
-        assert_eq!(root.document(), before);
-    }
 }
 
 #[test]

@@ -51,14 +51,7 @@ fn no_output_replaces_an_input_or_a_file_of_another_kind() {
         ("run @mine.toml --dry-run --json @run.json", 0, "PASS"),
         ("run builtin:trace-c52 --dry-run --json @mine.toml", 2, "--json"),
         ("run @mine.toml --json @series.csv", 2, "--json"),
-        (
-            "run @mine.toml --baseline @ --json @run.json",
-            2,
-            "reads this file",
-        ),
-        ("run --html @mine.toml", 2, "--html"),
-        ("run --junit @mine.toml", 2, "--junit"),
-        ("run @mine.toml --csv @", 2, "--csv"),
+        ("run @mine.toml --json @mine.toml", 2, "reads this file"),
         ("report @ --out @run.json", 2, "--out"),
         ("compare --out @run.json @ @", 2, "--out"),
         (

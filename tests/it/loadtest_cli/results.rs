@@ -112,7 +112,6 @@ fn failures_while_a_change_is_made_or_after_the_last_request_belong_to_the_chang
 #[test]
 fn a_comparison_that_varies_nothing_offers_no_choice() {
     for (vary, advice) in [
-        ("cluster.replicas=1,2", "cluster.copies"),
         ("load.pipeline=1,8", "no effect"),
         ("load.connections=1,8", "Do not choose"),
     ] {

@@ -6,7 +6,6 @@
 
 mod drive;
 mod result;
-mod sweep;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,12 +19,13 @@ use super::output::{self, Content};
 use crate::cluster::procfs;
 use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
-use crate::former::bench::{BenchFlags, Sweep, length};
 use crate::program;
 use crate::quantity;
 
 /// Key limit. The benchmark keeps a 4-byte version per key in memory.
 const KEYS_MAX: u64 = 100_000_000;
+/// The server that is measured without `--target`.
+const DEFAULT_TARGET: &str = "server=127.0.0.1:11211";
 /// Minimum number of rounds when servers are compared without `--rounds`.
 const ROUNDS_MIN: usize = 13;
 
@@ -34,13 +34,13 @@ const ROUNDS_MIN: usize = 13;
 pub struct BenchArgs {
     /// Server to measure, with the ids of its processes. Repeat it to compare others with the first. Example: --target
     /// memcached=127.0.0.1:11211,4711
-    #[arg(long, alias = "compare", value_name = "NAME=HOST:PORT[,PID]…", value_parser = target)]
+    #[arg(long, value_name = "NAME=HOST:PORT[,PID]…", value_parser = target)]
     target: Vec<Target>,
     /// Threads of the load generator. Example: --threads 2
     #[arg(short = 'T', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
     /// Connections per thread. Example: --clients 100
-    #[arg(short, long, alias = "connections", value_name = "N", default_value_t = 50, value_parser = quantity::count::<u16, 1, 65_535>)]
+    #[arg(short, long, value_name = "N", default_value_t = 50, value_parser = quantity::count::<u16, 1, 65_535>)]
     clients: u16,
     /// Requests that are sent together. The next ones follow after all replies. Example: --pipeline 16
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = quantity::count::<u16, 1, 10_000>)]
@@ -52,11 +52,11 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = quantity::count::<u16, 1, 1_000>)]
     multi_key_get: u16,
     /// Length of keys. Shorter ones are filled with zeros. Example: --key-size 32
-    #[arg(short = 'K', long, alias = "keysize", value_name = "BYTES", default_value = "0", value_parser = key_len)]
+    #[arg(short = 'K', long, value_name = "BYTES", default_value = "0", value_parser = quantity::length::<u32, 250>)]
     key_size: u32,
-    /// Length of values. Example: --data-size 100 [default: 32]
-    #[arg(short, long, value_name = "BYTES", value_parser = quantity::length::<u32, { 1 << 27 }>)]
-    data_size: Option<u32>,
+    /// Length of values. Example: --data-size 100
+    #[arg(short, long, value_name = "BYTES", default_value = "32", value_parser = quantity::length::<u32, { 1 << 27 }>)]
+    data_size: u32,
     /// Beginning of every key. Example: --key-prefix test:
     #[arg(long, value_name = "TEXT", default_value = "bench-")]
     key_prefix: String,
@@ -64,13 +64,13 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = quantity::count::<u64, 0, { KEYS_MAX - 1 }>)]
     key_maximum: u64,
     /// Requests per second of all connections together. Example: --qps 10000 [default: as many as possible]
-    #[arg(short, long, alias = "rate", value_name = "N", value_parser = quantity::rate)]
+    #[arg(short, long, value_name = "N", value_parser = quantity::rate)]
     qps: Option<f64>,
     /// Requests per connection, instead of --test-time. Example: --requests 5000
-    #[arg(short = 'n', long, value_name = "N", conflicts_with = "qps")]
-    requests: Option<String>,
+    #[arg(short = 'n', long, value_name = "N", conflicts_with = "qps", value_parser = quantity::any_count::<u64>)]
+    requests: Option<u64>,
     /// Duration for each server, in seconds. Example: --test-time 30
-    #[arg(long, alias = "time", value_name = "SECONDS", default_value_t = 10.0, value_parser = quantity::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = quantity::seconds)]
     test_time: f64,
     /// Rounds for each server. Servers take turns. Example: --rounds 20 [default: as many as fit into the time, at least 13]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -85,14 +85,11 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Write the figures to this file as JSON. `-` prints them. Example: --json figures.json
-    #[arg(long, alias = "json-out-file", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    #[command(flatten)]
-    former: BenchFlags,
-}
-
-fn key_len(text: &str) -> Result<u32, String> {
-    length("--key-size", text, 250)
+    /// Do not store the keys first
+    #[arg(long, hide = true)]
+    noload: bool,
 }
 
 /// A server to benchmark, and the processes whose CPU time is charged to it.
@@ -165,47 +162,22 @@ struct Bench {
     threads: usize,
     connections: usize,
     work: Work,
-    /// If set, the benchmark tries a series of request rates instead of a single rate.
-    sweep: Option<Sweep>,
     rounds: usize,
     seed: u64,
     timeout: Duration,
-    /// `fills` says whether the benchmark first stores all keys. `drives` says whether it then runs the
-    /// measured load.
+    /// Whether the benchmark first stores all keys.
     fills: bool,
-    drives: bool,
 }
 
 impl BenchArgs {
-    /// Validates the arguments and applies the memtier and mutilate compatibility flags.
     fn check(&self) -> Result<Bench, String> {
-        let former = &self.former;
-        let is_mutilate = former.is_mutilate();
         let mut targets = self.target.clone();
-        if let Some(server) = former.target(targets.is_empty()) {
-            targets.insert(0, target(&server)?);
+        if targets.is_empty() {
+            targets.push(target(DEFAULT_TARGET)?);
         }
-        let test_time = match former.t {
-            Some(seconds) if is_mutilate => seconds,
-            _ => self.test_time,
-        };
-        let test_time = seconds("test-time", test_time)?;
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "floats saturate"
-        )]
-        let threads = match former.t {
-            Some(threads) if !is_mutilate => (threads as usize).clamp(1, 256),
-            _ => self.threads.into(),
-        };
-        let connections = usize::from(self.clients);
+        let test_time = seconds("test-time", self.test_time)?;
         let slice = seconds("slice", self.slice)?;
-        let all = (threads * connections) as f64;
-        let qps = self
-            .qps
-            .or(former.rate_limiting.map(|each| each * all))
-            .filter(|qps| *qps != 0.0);
+        let qps = self.qps.filter(|qps| *qps != 0.0);
         if let Some(qps) = qps.filter(|qps| !(*qps > 0.0 && *qps <= 1e8)) {
             return Err(format!(
                 "--qps {qps}: expected a number above 0 and up to 100,000,000"
@@ -219,55 +191,28 @@ impl BenchArgs {
                 (slice, usize::try_from(fit).unwrap_or(usize::MAX).max(ROUNDS_MIN))
             }
         };
-        let keys = former.records.unwrap_or(self.key_maximum + 1).clamp(1, KEYS_MAX);
-        let requests = match (
-            self.requests.as_deref(),
-            former.queries.filter(|queries| *queries > 0),
-        ) {
-            (Some("allkeys"), _) => Some(keys.div_ceil((threads * connections) as u64)),
-            (Some(text), _) => Some(
-                quantity::any_count(text)
-                    .map_err(|_no_number| format!("--requests {text}: expected a number, or allkeys"))?,
-            ),
-            (None, Some(queries)) => Some(queries.div_ceil((threads * connections) as u64)),
-            (None, None) => None,
-        };
-        let depth = match self.data_size {
-            Some(depth) if is_mutilate && former.depth.is_none() => Some(
-                u16::try_from(depth)
-                    .map_err(|_too_deep| format!("-d {depth}: expected a depth of at most 65535"))?,
-            ),
-            _ => former.depth,
-        };
-        let value_len = former.value_len()?.unwrap_or(if is_mutilate {
-            200
-        } else {
-            self.data_size.unwrap_or(32)
-        });
         Ok(Bench {
             targets,
             plan: Plan {
                 key_prefix: self.key_prefix.clone().into_bytes(),
                 key_len: self.key_size as usize,
-                keys,
-                value_len: value_len as usize,
-                set_share: former.update.unwrap_or(self.ratio.0).clamp(0.0, 1.0),
+                keys: self.key_maximum + 1,
+                value_len: self.data_size as usize,
+                set_share: self.ratio.0,
                 multiget: self.multi_key_get.into(),
-                pipeline: depth.unwrap_or(self.pipeline).max(1).into(),
+                pipeline: self.pipeline.into(),
             },
-            threads,
-            connections,
-            work: match (qps, requests) {
+            threads: self.threads.into(),
+            connections: self.clients.into(),
+            work: match (qps, self.requests) {
                 (Some(rate), _) => Work::Open { lasting, rate },
                 (None, Some(per_connection)) => Work::Requests { per_connection },
                 (None, None) => Work::Closed { lasting },
             },
-            sweep: former.sweep()?,
             rounds,
             seed: self.seed,
             timeout: seconds("timeout", self.timeout)?,
-            fills: !former.noload,
-            drives: !former.loadonly,
+            fills: !self.noload,
         })
     }
 }
@@ -279,23 +224,6 @@ pub fn main(args: &BenchArgs) -> Exit {
         eprintln!("{} bench: {error}", program::name());
         exit
     };
-    if let Some(protocol) = args
-        .former
-        .protocol
-        .as_deref()
-        .filter(|name| *name != "memcache_text")
-    {
-        let problem = format!("--protocol {protocol}: expected memcache_text, the only one there is");
-        return refuse(&problem, Exit::BadInput);
-    }
-    let without_effect = args.former.without_effect();
-    if !without_effect.is_empty() {
-        eprintln!(
-            "{} bench: without effect: {}",
-            program::name(),
-            without_effect.join(", ")
-        );
-    }
     let bench = match args.check() {
         Ok(bench) => bench,
         Err(problem) => return refuse(&problem, Exit::BadInput),
@@ -344,15 +272,7 @@ fn measure(bench: &Bench) -> Result<BenchResult, BenchError> {
             return Err(BenchError::Load { target, errors, keys });
         }
     }
-    if let Some(sweep) = bench.sweep
-        && bench.drives
-    {
-        return sweep::drive(bench, &load_threads, sweep);
-    }
     let mut result = BenchResult::new(bench);
-    if !bench.drives {
-        return Ok(result);
-    }
     if bench.rounds > 1 {
         // Run one unmeasured round to warm up connections, caches and branch predictors.
         for number in 0..bench.targets.len() {
@@ -390,29 +310,4 @@ fn slice(bench: &Bench, load_threads: &LoadThreads, number: usize, work: Work) -
         client_cpu_nanos: spent(own(), own_before),
         rss_bytes: of_all(procfs::rss_bytes),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        args: super::BenchArgs,
-    }
-
-    #[test]
-    fn d_is_the_depth_of_mutilate_or_the_value_length_of_memtier() {
-        for (flags, pipeline, value_len) in [
-            ("-V 100 -d 32", 32, 100),
-            ("-V 100", 1, 100),
-            ("-d 64", 1, 64),
-            ("", 1, 32),
-        ] {
-            let words = ["bench"].into_iter().chain(flags.split_whitespace());
-            let plan = Line::parse_from(words).args.check().unwrap().plan;
-            assert_eq!((plan.pipeline, plan.value_len), (pipeline, value_len), "{flags}");
-        }
-    }
 }

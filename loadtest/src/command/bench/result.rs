@@ -30,8 +30,6 @@ pub(super) struct Slice {
 pub(super) struct BenchResult {
     open: bool,
     multiget: usize,
-    is_sweep: bool,
-    found: Option<String>,
     targets: Vec<TargetResult>,
 }
 
@@ -114,34 +112,12 @@ impl BenchResult {
         Self {
             open: matches!(bench.work, Work::Open { .. }),
             multiget: bench.plan.multiget,
-            is_sweep: false,
-            found: None,
             targets: bench
                 .targets
                 .iter()
                 .map(|target| TargetResult::new(target.name.clone()))
                 .collect(),
         }
-    }
-
-    /// An empty result for a rate sweep of one server. Each rate is reported as its own target.
-    pub(super) fn of_rates(bench: &Bench) -> Self {
-        Self {
-            open: true,
-            is_sweep: true,
-            targets: Vec::new(),
-            ..Self::new(bench)
-        }
-    }
-
-    pub(super) fn add_rate(&mut self, name: String, slice: Slice) {
-        self.targets.push(TargetResult::new(name));
-        self.add(self.targets.len() - 1, slice);
-    }
-
-    /// Sets the conclusion of a rate search.
-    pub(super) fn found(&mut self, text: String) {
-        self.found = Some(text);
     }
 
     pub(super) fn add(&mut self, number: usize, slice: Slice) {
@@ -251,9 +227,6 @@ impl BenchResult {
                 );
             }
         }
-        if let Some(found) = &self.found {
-            let _ = writeln!(out, "{found}");
-        }
         for ratio in self.ratios() {
             let _ = writeln!(
                 out,
@@ -308,9 +281,6 @@ impl BenchResult {
     }
 
     fn ratios(&self) -> Vec<Ratio> {
-        if self.is_sweep {
-            return Vec::new();
-        }
         let Some((first, others)) = self.targets.split_first() else {
             return Vec::new();
         };

@@ -30,7 +30,7 @@ use crate::scenario::name_of;
 #[command(group = clap::ArgGroup::new("change"))]
 pub struct ForecastArgs {
     /// Watch these servers instead of asking a cluster: all of them, in the order of your clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
-    #[arg(long, alias = "nodes", value_name = "A,B,C", value_delimiter = ',')]
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     pub servers: Vec<String>,
     /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
     #[arg(long, value_name = "NAME")]
@@ -51,11 +51,11 @@ pub struct ForecastArgs {
     #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = quantity::any_count::<usize>)]
     pub requests: usize,
     /// Longest time to observe. Example: --for 10m [default: 1m, and 4m for a change]
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = quantity::time)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1m", hide_default_value = true, value_parser = quantity::time)]
     #[arg(default_value_ifs = ["remove", "add", "restart", "memory"].map(|change| (change, ArgPredicate::IsPresent, "4m")))]
     pub length: Duration,
     /// Use this recording of `loadtest record` instead of observing the servers. Example: --recording recording.csv
-    #[arg(long, alias = "trace", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     pub recording: Option<PathBuf>,
     #[command(flatten)]
     pub access: AccessArgs,

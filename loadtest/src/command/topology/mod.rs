@@ -26,13 +26,7 @@ pub struct TopologyArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub router: String,
     /// Servers behind the router. Names are optional. Example: --nodes a=10.0.0.1:11211,b=10.0.0.2:11211
-    #[arg(
-        long,
-        alias = "servers",
-        value_name = "A,B,C",
-        value_delimiter = ',',
-        required = true
-    )]
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',', required = true)]
     pub nodes: Vec<String>,
     /// Number of keys to test with, 10 to 100,000. More keys give more exact shares. Example: --keys 5000
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = quantity::count::<u32, 10, 100_000>)]

@@ -20,7 +20,6 @@ use service::nearest;
 pub(crate) use self::judge::{is_hindered_by_sample, judge};
 use super::Phase;
 use crate::document::diagnostic::one_of;
-use crate::former;
 
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::Outcome;
@@ -347,7 +346,7 @@ impl<'a> Parser<'a> {
             Some(Term::Metric {
                 phase: phase.to_owned(),
                 predicted: rest.len() != name.len(),
-                metric: find(name).or_else(|| former::metrics::find(name))?,
+                metric: find(name)?,
             })
         };
         let of_phase = of_phases.next();

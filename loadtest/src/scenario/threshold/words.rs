@@ -144,7 +144,7 @@ mod tests {
                 "The overload outlasted its cause = the overload outlasted its cause (forecast)",
             ),
             (
-                "miss_debt < 10",
+                "excess_misses < 10",
                 "Misses above the usual number, until the hit rate was back < 10",
             ),
         ] {
