@@ -1,5 +1,5 @@
 //! The program `hearth`, with everything inside.
 
 fn main() -> std::process::ExitCode {
-    hearth::internal::start()
+    hearth::main()
 }

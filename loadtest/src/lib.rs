@@ -7,7 +7,6 @@
 
 pub mod access;
 pub mod clock;
-mod entry;
 pub mod exit;
 pub mod number;
 pub mod program;
@@ -40,4 +39,11 @@ pub mod live;
 
 pub mod command;
 
-pub mod cli;
+mod subcommands;
+
+mod cli;
+
+pub use self::cli::main;
+pub use self::cluster::process::end_with_owner;
+pub use self::report::table::wrapped;
+pub use self::subcommands::{add_commands, parse, run};

@@ -1,5 +1,5 @@
 //! The program `loadtest`. Without arguments, it runs the demo.
 
 fn main() -> std::process::ExitCode {
-    loadtest::cli::start()
+    loadtest::main(std::env::args_os().collect())
 }

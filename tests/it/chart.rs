@@ -134,7 +134,7 @@ fn a_rolling_upgrade_loses_no_hits_and_returns_no_stale_values() {
     chart.api.tell_routers(&[]);
     let routers = [0, 1].map(|number| chart.router(&format!("router-{number}")));
     let names: Vec<String> = (0..NODES).map(|number| format!("try-node-{number}")).collect();
-    let hearth: PathBuf = Program::Loadtest.locate().expect("a program");
+    let hearth: PathBuf = Program::Hearth.locate().expect("a program");
     let mut clients = [&routers[0], &routers[1]].map(|router| Client::connect(router.addr()));
     for router in &routers {
         has_servers(router, names.clone());

@@ -53,10 +53,7 @@ pub(crate) fn hearth(router: &Process, words: &str) -> (i32, String) {
 }
 
 fn run(router: &Process, words: &str) -> (i32, String, String) {
-    let program = Program::Loadtest
-        .locate()
-        .expect("built")
-        .with_file_name("hearth");
+    let program = Program::Hearth.locate().expect("built");
     let output = Command::new(program)
         .args(words.split(' '))
         .env("HEARTH_ROUTER", router.admin().to_string())

@@ -47,9 +47,7 @@ fn blocks(text: &str) -> Vec<String> {
 
 /// A `PATH` prefix for the test build: a directory with only `hearth`, as packages install it.
 fn programs() -> String {
-    let binary = Program::Loadtest
-        .locate()
-        .unwrap_or_else(|error| panic!("{error}"));
+    let binary = Program::Hearth.locate().unwrap_or_else(|error| panic!("{error}"));
     let binary = binary.canonicalize().expect("a path");
     let directory = binary.parent().expect("a folder");
     let installed = directory.join("installed");

@@ -162,9 +162,8 @@ impl Host {
         self.start(&binary(program), &line.split(' ').collect::<Vec<_>>())
     }
 
-    /// The image and the packages install `loadtest` as `hearth`.
     fn hearth(&self, line: &[String]) -> Running<'_> {
-        self.start(&binary(Program::Loadtest), line)
+        self.start(&binary(Program::Hearth), line)
     }
 
     /// The loopback addresses of all families that work here.
@@ -270,7 +269,7 @@ fn each_program_starts_without_options() {
         assert_eq!(router.exit_code(), Some(2));
         assert!(router.log().contains("--sharded"), "{}", router.log());
 
-        let mut hearth = host.program(Program::Loadtest, "hearth");
+        let mut hearth = host.program(Program::Hearth, "hearth");
         assert_eq!(hearth.exit_code(), Some(0), "{}", hearth.log());
     });
 }

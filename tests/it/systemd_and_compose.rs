@@ -50,7 +50,7 @@ fn systemd_accepts_the_units() {
 #[test]
 fn the_installed_binary_picks_its_program_by_the_link_name() {
     let scratch = tempfile::TempDir::new().expect("a scratch folder");
-    let hearth = Program::Loadtest.locate().expect("a program");
+    let hearth = Program::Hearth.locate().expect("a program");
     let hearth = hearth.canonicalize().expect("a path");
     for name in ["cache-node", "router", "loadtest"] {
         let link = scratch.path().join(name);
@@ -111,7 +111,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
 
 /// Runs the container image's health check against a local port.
 fn ready(port: u16) -> bool {
-    let check = Command::new(Program::Loadtest.locate().expect("a program"))
+    let check = Command::new(Program::Hearth.locate().expect("a program"))
         .args(["ask", &format!("127.0.0.1:{port}/readyz")])
         .stdout(Stdio::null())
         .stderr(Stdio::null())

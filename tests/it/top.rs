@@ -30,10 +30,7 @@ fn top_warns_of_a_router_that_hangs_and_q_ends_it_with_the_terminal_restored() {
         return;
     }
     let router = Process::start(Program::Router, &["--embedded", "1"]);
-    let hearth = Program::Loadtest
-        .locate()
-        .expect("built")
-        .with_file_name("hearth");
+    let hearth = Program::Hearth.locate().expect("built");
     let mut operator = Command::new("python3");
     operator
         .args(["-c", OPERATOR, &router.pid().to_string()])

@@ -1,12 +1,11 @@
 //! Starts a child process on loopback, waits until it is ready, and stops it. A child never outlives this
 //! program: dropping it kills it, and our own services ask the kernel to terminate them if their parent dies.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
@@ -273,30 +272,12 @@ pub fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }
 
-/// Runs `cache-node` or `router` as this process's main program, so that a single binary can start a cluster.
-/// `args` are the arguments after the service's name.
-pub fn serve(service: &'static str, args: Vec<OsString>) -> ExitCode {
-    serve_as(service, service, args)
-}
-
 /// Lets this process end with the run that has started it, if one has.
-pub(crate) fn end_with_owner() {
+pub fn end_with_owner() {
     #[cfg(target_os = "linux")]
     if std::env::var_os(OWNED).is_some() {
         // Have the kernel terminate this service if its parent is killed first. If the call fails, only that
         // protection is missing.
         let _ = rustix::process::set_parent_process_death_signal(Some(Signal::TERM));
-    }
-}
-
-/// Like [`serve`], for a service whose usage line begins with `command`.
-pub(crate) fn serve_as(command: &str, service: &'static str, args: Vec<OsString>) -> ExitCode {
-    end_with_owner();
-    let args = std::iter::once(OsString::from(command))
-        .chain(args)
-        .collect::<Vec<_>>();
-    match service {
-        "router" => router::embedded::process_main(args),
-        _ => cache_node::embedded::process_main(args),
     }
 }

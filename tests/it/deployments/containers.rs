@@ -47,7 +47,7 @@ fn image() -> TempDir {
 /// not be able to read the build directory.
 fn named(image: &TempDir, name: &str) -> String {
     let path = image.path().join(name);
-    let program = Program::Loadtest.locate().expect("a program");
+    let program = Program::Hearth.locate().expect("a program");
     let copied = fs::hard_link(&program, &path).or_else(|_| fs::copy(&program, &path).map(drop));
     copied.expect("a copy");
     path.display().to_string()
