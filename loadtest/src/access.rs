@@ -16,11 +16,11 @@ const LINE_LEN_MAX: usize = 512;
 const HEADING: &str = "Authentication and TLS";
 
 /// A request-reply connection, separate from the generated load.
-pub type Connection = client::Connection<Box<dyn Stream>>;
+pub(crate) type Connection = client::Connection<Box<dyn Stream>>;
 
 /// Flags of every command that talks to servers of the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-pub struct AccessArgs {
+pub(crate) struct AccessArgs {
     /// Use TLS, and verify the servers with these CA certificates. Example: --tls-ca ca.pem
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub tls_ca: Option<PathBuf>,
@@ -40,7 +40,7 @@ pub struct AccessArgs {
 
 /// How to connect. The default is plain TCP without a login.
 #[derive(Clone, Default)]
-pub struct Access {
+pub(crate) struct Access {
     tls: Option<Arc<(Tls, ServerTls)>>,
     /// The login credentials in the form `user password`, as the text protocol sends them.
     login: Option<Arc<str>>,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Access {
 
 /// A server's address, and how to connect to it.
 #[derive(Debug, Clone)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub address: SocketAddr,
     /// The host as the user wrote it. The server's certificate must contain it.
     host: String,
@@ -63,7 +63,7 @@ pub struct Endpoint {
 
 impl AccessArgs {
     /// Reads the files that the flags name.
-    pub fn load(&self) -> Result<Access, String> {
+    pub(crate) fn load(&self) -> Result<Access, String> {
         let tls = self.tls_ca.as_ref().map(|ca| {
             let files = ServerFiles {
                 ca: Some(ca.clone()),
@@ -98,7 +98,7 @@ impl Access {
     /// Creates the endpoint of a server. `written` is the `HOST:PORT` or `NAME=HOST:PORT` that `address` was
     /// resolved from.
     #[must_use]
-    pub fn to(&self, address: SocketAddr, written: &str) -> Endpoint {
+    pub(crate) fn to(&self, address: SocketAddr, written: &str) -> Endpoint {
         let written = written.split_once('=').map_or(written, |(_, address)| address);
         Endpoint {
             address,
@@ -119,13 +119,13 @@ impl From<SocketAddr> for Endpoint {
 
 impl Endpoint {
     /// Connects and logs in. `timeout` applies to that, and to each later read and write.
-    pub async fn connect(&self, timeout: Duration) -> io::Result<Connection> {
+    pub(crate) async fn connect(&self, timeout: Duration) -> io::Result<Connection> {
         let stream = tokio::time::timeout(timeout, self.stream()).await??;
         Ok(Connection::over(stream, timeout))
     }
 
     /// Connects and logs in.
-    pub async fn stream(&self) -> io::Result<Box<dyn Stream>> {
+    pub(crate) async fn stream(&self) -> io::Result<Box<dyn Stream>> {
         let tcp = self.tcp().await?;
         let mut stream: Box<dyn Stream> = match self.access.tls.as_deref() {
             Some((tls, how)) => Box::new(tls.stream(how, &self.host, tcp).await?),
@@ -137,7 +137,7 @@ impl Endpoint {
 
     /// Like [`Endpoint::stream`], for the load generator, which needs a socket. With TLS, that is one end of
     /// a socket pair, and a task relays the other end until either side closes.
-    pub async fn socket(&self) -> io::Result<TcpStream> {
+    pub(crate) async fn socket(&self) -> io::Result<TcpStream> {
         if self.access.tls.is_none() {
             let mut tcp = self.tcp().await?;
             self.log_in(&mut tcp).await?;

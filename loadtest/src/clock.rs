@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
     clippy::disallowed_methods,
     reason = "this module is where the program asks for the time"
 )]
-pub fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
@@ -18,13 +18,13 @@ pub fn now() -> Instant {
     clippy::disallowed_methods,
     reason = "this module is where the program asks for the time"
 )]
-pub fn unix_now() -> Duration {
+pub(crate) fn unix_now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Formats a Unix time as a UTC timestamp, such as `2026-11-22T03:29:47Z`.
 #[must_use]
-pub fn utc_text(unix_seconds: u64) -> String {
+pub(crate) fn utc_text(unix_seconds: u64) -> String {
     let (year, month, day) = civil_from_days(unix_seconds / 86_400);
     let second_of_day = unix_seconds % 86_400;
     let hour = second_of_day / 3_600;
@@ -35,7 +35,7 @@ pub fn utc_text(unix_seconds: u64) -> String {
 
 /// Formats a Unix time for use in a directory name, such as `20261122T032947Z`.
 #[must_use]
-pub fn utc_stamp(unix_seconds: u64) -> String {
+pub(crate) fn utc_stamp(unix_seconds: u64) -> String {
     utc_text(unix_seconds).replace(['-', ':'], "")
 }
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 /// A command's exit status, ordered from best to worst. Scripts rely on the numeric codes, so they must not
 /// change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Exit {
+pub(crate) enum Exit {
     /// All thresholds passed (exit code 0).
     Pass,
     /// Some thresholds were not judged, because the machine was too busy or the run was simulated. All others passed (3).
@@ -21,7 +21,7 @@ pub enum Exit {
 }
 
 impl Exit {
-    pub const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Pass,
         Self::RunError,
         Self::BadInput,
@@ -32,7 +32,7 @@ impl Exit {
 
     /// Returns a human-readable explanation of the exit code.
     #[must_use]
-    pub fn meaning(self) -> &'static str {
+    pub(crate) fn meaning(self) -> &'static str {
         match self {
             Self::Pass => "every threshold held",
             Self::RunError => "the run itself failed: a process did not start, or a disk was full",
@@ -46,7 +46,7 @@ impl Exit {
     }
 
     #[must_use]
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
             Self::Pass => 0,
             Self::RunError => 1,

@@ -9,13 +9,13 @@ use crate::scenario::{ClusterSpec, Nodes, OnNodeDown, name_of, zone_name};
 use crate::workload::keyspace::KeySpace;
 
 /// Maximum number of nodes tried for a key during failover, including the key's owner.
-pub const FAILOVER_TRIES: usize = 4;
+pub(crate) const FAILOVER_TRIES: usize = 4;
 /// Name of the spare (gutter) node, which takes over the keys of dead nodes.
 const GUTTER: &str = "gutter";
 
 /// A current or former cache node. It keeps its index in the fleet for the whole run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Node {
+pub(crate) struct Node {
     pub name: String,
     /// Whether the node is currently a member of the pool.
     pub member: bool,
@@ -24,7 +24,7 @@ pub struct Node {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     pub nodes: Vec<Node>,
     pub hash: HashKind,
     /// The old pool, which serves the misses of the current pool during warm-up.
@@ -37,7 +37,7 @@ pub struct Fleet {
 
 /// The nodes that hold each key in a pool with replicas.
 #[derive(Debug)]
-pub struct Holders {
+pub(crate) struct Holders {
     replicas: usize,
     /// A flat list with `copies` node indexes per key. If all keys are on the same nodes, those are listed
     /// once.
@@ -45,7 +45,7 @@ pub struct Holders {
 }
 
 impl Holders {
-    pub fn of(&self, key: u32) -> impl Iterator<Item = usize> {
+    pub(crate) fn of(&self, key: u32) -> impl Iterator<Item = usize> {
         let first = key as usize * self.replicas % self.nodes.len();
         self.nodes[first..first + self.replicas]
             .iter()
@@ -56,7 +56,7 @@ impl Holders {
 impl Fleet {
     /// Creates the fleet with the scenario's initial nodes, plus the gutter node if the scenario uses one.
     #[must_use]
-    pub fn new(spec: &ClusterSpec) -> Self {
+    pub(crate) fn new(spec: &ClusterSpec) -> Self {
         let names: Vec<String> = match &spec.nodes {
             Nodes::Started(count) => (1..=*count).map(|number| format!("node{number}")).collect(),
             Nodes::Running(nodes) => nodes.iter().map(|text| name_of(text).to_owned()).collect(),
@@ -83,7 +83,7 @@ impl Fleet {
     }
 
     /// Adds a node outside the pool and returns its number. Pass `name` for a node that is already running.
-    pub fn add(&mut self, name: Option<&str>) -> usize {
+    pub(crate) fn add(&mut self, name: Option<&str>) -> usize {
         let ours = self.nodes.iter().filter(|node| node.name != GUTTER).count();
         self.nodes.push(Node {
             name: name.map_or_else(|| format!("node{}", ours + 1), str::to_owned),
@@ -95,7 +95,7 @@ impl Fleet {
 
     /// Returns the indexes of the pool's members, in server list order.
     #[must_use]
-    pub fn members(&self) -> Vec<usize> {
+    pub(crate) fn members(&self) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|number| self.nodes[*number].member)
             .collect()
@@ -103,25 +103,25 @@ impl Fleet {
 
     /// Returns the pool's members if each key is stored on several nodes, otherwise `None`.
     #[must_use]
-    pub fn replicas(&self) -> Option<Vec<usize>> {
+    pub(crate) fn replicas(&self) -> Option<Vec<usize>> {
         (self.replicated || self.copies > 1).then(|| self.members())
     }
 
     #[must_use]
-    pub fn zone(&self, number: usize) -> &'static str {
+    pub(crate) fn zone(&self, number: usize) -> &'static str {
         zone_name(number % self.zones)
     }
 
     /// Returns a node's zone for the router's server list, or `None` unless there are several zones and
     /// replicas.
     #[must_use]
-    pub fn listed_zone(&self, number: usize) -> Option<&'static str> {
+    pub(crate) fn listed_zone(&self, number: usize) -> Option<&'static str> {
         (self.copies > 1 && self.zones > 1).then(|| self.zone(number))
     }
 
     /// The nodes that hold each key, if there are several. The routers ask them in this order.
     #[must_use]
-    pub fn holders(&self, keys: &KeySpace) -> Option<Holders> {
+    pub(crate) fn holders(&self, keys: &KeySpace) -> Option<Holders> {
         let members = self.replicas()?;
         let short = |node: usize| u16::try_from(node).expect("at most a few dozen nodes");
         if self.replicated {
@@ -150,12 +150,12 @@ impl Fleet {
 
     /// Returns the index of the gutter node, if there is one.
     #[must_use]
-    pub fn gutter(&self) -> Option<usize> {
+    pub(crate) fn gutter(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.name == GUTTER)
     }
 
     #[must_use]
-    pub fn topology(&self, members: &[usize]) -> Topology {
+    pub(crate) fn topology(&self, members: &[usize]) -> Topology {
         Topology::new(
             self.hash,
             members
@@ -166,7 +166,7 @@ impl Fleet {
 
     /// Returns, for each key, the index of the node that its requests go to. A pool with replicas looks like a
     /// single node to its clients.
-    pub fn owners(&self, keys: &KeySpace) -> Result<Arc<[u16]>, PlacementError> {
+    pub(crate) fn owners(&self, keys: &KeySpace) -> Result<Arc<[u16]>, PlacementError> {
         if self.replicas().is_some() {
             return Ok(vec![0; keys.len() as usize].into());
         }

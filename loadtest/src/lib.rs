@@ -5,39 +5,39 @@
 //! (`fleet`, `cluster`, `drive`). `measure` produces an `Outcome`, and `report` writes the report and
 //! verdict. `live` shows progress.
 
-pub mod access;
-pub mod clock;
-pub mod exit;
-pub mod number;
-pub mod program;
+mod access;
+mod clock;
+mod exit;
+mod number;
+mod program;
 mod quantity;
-pub mod table;
-pub mod text;
+mod table;
+mod text;
 
-pub mod workload;
+mod workload;
 
-pub mod measure;
-pub mod record;
+mod measure;
+mod record;
 
-pub mod forecast;
+mod forecast;
 
-pub mod document;
+mod document;
 
-pub mod scenario;
+mod scenario;
 
-pub mod fleet;
+mod fleet;
 
-pub mod cluster;
-pub mod drive;
-pub mod report;
+mod cluster;
+mod drive;
+mod report;
 
 mod model;
 
-pub mod runner;
+mod runner;
 
-pub mod live;
+mod live;
 
-pub mod command;
+mod command;
 
 mod subcommands;
 

@@ -35,7 +35,7 @@ const LINE_MOMENTS: usize = 40;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Show {
+pub(crate) enum Show {
     /// A live view on a terminal, and `plain` elsewhere
     Auto,
     /// A progress bar
@@ -47,7 +47,7 @@ pub enum Show {
 }
 
 /// Shows the progress of a run in the terminal and over HTTP.
-pub struct Live {
+pub(crate) struct Live {
     view: Show,
     bar: ProgressBar,
     rates: RefCell<Vec<f64>>,
@@ -69,7 +69,7 @@ struct Page {
 impl Live {
     /// Creates the progress display of a run. `title` labels the progress bar.
     #[must_use]
-    pub fn new(view: Show, title: &str) -> Self {
+    pub(crate) fn new(view: Show, title: &str) -> Self {
         let on_terminal = std::io::stderr().is_terminal();
         let (view, template) = match view {
             Show::Auto if on_terminal => (Show::Auto, "{prefix}\n{bar:40} {percent:>3} %  {elapsed}\n{msg}"),
@@ -111,7 +111,7 @@ impl Live {
     ///
     /// # Errors
     /// An address cannot be bound.
-    pub async fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
         let page = self.page.clone().unwrap_or_default();
         let for_page = Arc::clone(&page);
         let for_metrics = Arc::clone(&page);
@@ -353,8 +353,8 @@ mod tests {
     #[test]
     fn a_scrape_has_the_figures_of_the_run_and_the_time_of_each_event() {
         let mut run = RunResult::default();
-        run.started_unix_seconds = 1_800_000_000;
-        run.measured.run.totals.misses = 3;
+        run.outcome.started_unix_seconds = 1_800_000_000;
+        run.outcome.measured.run.totals.misses = 3;
         let event = EventSummary {
             action: "mark".to_owned(),
             at_seconds: 2.5,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 /// Placeholder for a value that was not measured.
-pub const UNKNOWN: &str = "–";
+pub(crate) const UNKNOWN: &str = "–";
 
 /// Formats an integer with thousands separators, such as `1,234,567`.
 #[must_use]
-pub fn count(value: u64) -> String {
+pub(crate) fn count(value: u64) -> String {
     let digits = value.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
     for (at, digit) in digits.chars().enumerate() {
@@ -21,7 +21,7 @@ pub fn count(value: u64) -> String {
 
 /// Rounds to a whole number and formats it with thousands separators, such as `4,000`.
 #[must_use]
-pub fn whole(value: f64) -> String {
+pub(crate) fn whole(value: f64) -> String {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -33,7 +33,7 @@ pub fn whole(value: f64) -> String {
 
 /// Formats a count with three significant digits, such as `812`, `12.8 k` or `1.25 M`.
 #[must_use]
-pub fn short_count(value: f64) -> String {
+pub(crate) fn short_count(value: f64) -> String {
     for (limit, divisor, unit) in [
         (999.5, 1.0, ""),
         (999_500.0, 1e3, " k"),
@@ -49,7 +49,7 @@ pub fn short_count(value: f64) -> String {
 
 /// Formats a number with about three digits and no trailing zeros, such as `0.83`, `12.8` or `643`.
 #[must_use]
-pub fn three_digits(value: f64) -> String {
+pub(crate) fn three_digits(value: f64) -> String {
     let decimals = match value.abs() {
         v if v >= 99.95 || v == 0.0 => 0,
         v if v >= 9.995 => 1,
@@ -66,7 +66,7 @@ pub fn three_digits(value: f64) -> String {
 /// Formats a fraction as a percentage, such as `86.6 %`. `None` becomes a dash. Only all is `100.0 %` and only nothing
 /// is `0.0 %`, so a fraction within a tenth of a point of either gets up to six decimals.
 #[must_use]
-pub fn percent(value: Option<f64>) -> String {
+pub(crate) fn percent(value: Option<f64>) -> String {
     let Some(value) = value.filter(|value| value.is_finite()) else {
         return UNKNOWN.to_owned();
     };
@@ -77,22 +77,9 @@ pub fn percent(value: Option<f64>) -> String {
     format!("{:.*} %", decimals.unwrap_or(0) + 1, value * 100.0)
 }
 
-/// Formats a difference of fractions in percentage points, such as `+1.2 pp` or `−3.4 pp`.
-#[must_use]
-pub fn points(value: f64) -> String {
-    let value = value * 100.0;
-    // Round before choosing the sign, so that −0.04 is not shown as `−0.0`.
-    let rounded = (value * 10.0).round() / 10.0;
-    match rounded {
-        v if v < 0.0 => format!("−{:.1} pp", v.abs()),
-        v if v > 0.0 => format!("+{v:.1} pp"),
-        _ => "±0.0 pp".to_owned(),
-    }
-}
-
 /// Formats a ratio as a factor, such as `1.23×`.
 #[must_use]
-pub fn factor(value: Option<f64>) -> String {
+pub(crate) fn factor(value: Option<f64>) -> String {
     match value {
         Some(value) if value.is_finite() => format!(
             "{}×",
@@ -109,7 +96,7 @@ pub fn factor(value: Option<f64>) -> String {
 
 /// Formats seconds in a suitable unit, such as `400 ms`, `3.2 s`, `2m41s` or `1h05m`.
 #[must_use]
-pub fn seconds(value: f64) -> String {
+pub(crate) fn seconds(value: f64) -> String {
     match value {
         v if !v.is_finite() => "never".to_owned(),
         0.0 => "0 s".to_owned(),
@@ -121,7 +108,7 @@ pub fn seconds(value: f64) -> String {
 
 /// Formats a duration without fractions, such as `41s`, `2m41s` or `1h05m`.
 #[must_use]
-pub fn whole_time(time: Duration) -> String {
+pub(crate) fn whole_time(time: Duration) -> String {
     let total = time.as_secs_f64().round();
     #[expect(
         clippy::cast_possible_truncation,
@@ -136,17 +123,9 @@ pub fn whole_time(time: Duration) -> String {
     }
 }
 
-/// Formats microseconds as milliseconds without the unit, such as `0.21`, `1.9` or `73`.
-#[must_use]
-pub fn millis(micros: u64) -> String {
-    #[expect(clippy::cast_precision_loss, reason = "latencies are far below 2^53 µs")]
-    let value = micros as f64 / 1e3;
-    three_digits(value)
-}
-
 /// Formats a byte count in binary units, such as `27.9 MiB`.
 #[must_use]
-pub fn bytes(value: u64) -> String {
+pub(crate) fn bytes(value: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
     let value = value as f64;
     for (limit, divisor, unit) in [
@@ -193,10 +172,6 @@ mod tests {
             ["99.9 %", "99.95 %", "99.997 %", "0.02 %", "0.0 %"]
         );
         assert_eq!(
-            [0.012, -0.034, -0.0001].map(points),
-            ["+1.2 pp", "−3.4 pp", "±0.0 pp"]
-        );
-        assert_eq!(
             [Some(1.234), Some(53.0), Some(f64::INFINITY), None].map(factor),
             ["1.23×", "53×", "∞×", "–"]
         );
@@ -204,7 +179,6 @@ mod tests {
             [0.0004, 0.25, 3.21, 59.96, 161.0, 3_900.0, f64::INFINITY].map(seconds),
             ["0.4 ms", "250 ms", "3.21 s", "60 s", "2m41s", "1h05m", "never"]
         );
-        assert_eq!([210, 1_900, 73_400].map(millis), ["0.21", "1.9", "73.4"]);
         assert_eq!(
             [512, 29_227_218, 5 << 30].map(bytes),
             ["512 B", "27.9 MiB", "5 GiB"]

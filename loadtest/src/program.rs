@@ -4,12 +4,12 @@
 use std::sync::OnceLock;
 
 /// The program's name in a Cargo build, as opposed to an installation.
-pub const BUILT: &str = "loadtest";
+pub(crate) const BUILT: &str = "loadtest";
 
 static NAME: OnceLock<String> = OnceLock::new();
 
 /// Stores the name that the program was started under. Only the first call has an effect.
-pub fn started_as(name: &str) {
+pub(crate) fn started_as(name: &str) {
     if !name.is_empty() {
         // If the name is already set, keep it.
         let _ = NAME.set(name.to_owned());
@@ -18,6 +18,6 @@ pub fn started_as(name: &str) {
 
 /// Returns the program's name, for use in messages and suggested commands.
 #[must_use]
-pub fn name() -> &'static str {
+pub(crate) fn name() -> &'static str {
     NAME.get().map_or(BUILT, String::as_str)
 }

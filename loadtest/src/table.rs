@@ -2,15 +2,9 @@
 
 use std::fmt::Write as _;
 
-/// Formats rows as left-aligned columns, two spaces apart, without trailing spaces.
-#[must_use]
-pub fn columns<const N: usize>(rows: &[[String; N]]) -> String {
-    lines(&rows.iter().map(|row| row.to_vec()).collect::<Vec<_>>())
-}
-
 /// Formats rows of any length as left-aligned columns.
 #[must_use]
-pub fn lines(rows: &[Vec<String>]) -> String {
+pub(crate) fn lines(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter()

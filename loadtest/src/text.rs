@@ -12,7 +12,7 @@ const UTF8_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 ///
 /// # Errors
 /// Returns a human-readable reason if the file cannot be read.
-pub fn read(path: &Path, max: u64) -> Result<String, String> {
+pub(crate) fn read(path: &Path, max: u64) -> Result<String, String> {
     service::text_file::read(path, max).map_err(|error| match error {
         service::text_file::TextError::Io(error) => why(&error),
         other => other.to_string(),
@@ -21,7 +21,7 @@ pub fn read(path: &Path, max: u64) -> Result<String, String> {
 
 /// Returns a short, human-readable description of an I/O error.
 #[must_use]
-pub fn why(error: &io::Error) -> String {
+pub(crate) fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
@@ -32,7 +32,7 @@ pub fn why(error: &io::Error) -> String {
 
 /// Lowercases the first letter of a title, for use inside a sentence.
 #[must_use]
-pub fn lower_first(title: &str) -> String {
+pub(crate) fn lower_first(title: &str) -> String {
     let mut letters = title.chars();
     letters
         .next()
@@ -40,12 +40,12 @@ pub fn lower_first(title: &str) -> String {
 }
 
 /// A reader with its already consumed first bytes put back in front.
-pub type Peeked<R> = io::Chain<Cursor<Vec<u8>>, R>;
+pub(crate) type Peeked<R> = io::Chain<Cursor<Vec<u8>>, R>;
 /// A byte order: the function that combines two bytes into a UTF-16 code unit.
 type Order = fn([u8; 2]) -> u16;
 
 /// Returns up to `len` leading bytes, and a reader that still yields the whole input.
-pub fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>, Peeked<R>)> {
+pub(crate) fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>, Peeked<R>)> {
     let mut start = Vec::with_capacity(len);
     source.by_ref().take(len as u64).read_to_end(&mut start)?;
     Ok((start.clone(), Cursor::new(start).chain(source)))
@@ -55,7 +55,7 @@ pub fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>, Peeke
 ///
 /// # Errors
 /// The source cannot be read.
-pub fn utf8<'a>(source: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
+pub(crate) fn utf8<'a>(source: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let (start, mut source) = peek(source, START)?;
     let alternates = |zero: usize| {
         start.len() >= 4

@@ -1,10 +1,9 @@
 //! Tests `loadtest record` against a node with live traffic.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
-
-use loadtest::workload::trace::{Op, Trace};
 
 #[test]
 fn what_clients_ask_for_becomes_a_trace() {
@@ -45,11 +44,14 @@ fn what_clients_ask_for_becomes_a_trace() {
     let told = recording.wait_with_output().unwrap();
     let told = String::from_utf8_lossy(&told.stdout).into_owned();
     assert!(told.contains(" requests, "), "{told}");
-    let trace = Trace::open(file.path(), None).unwrap();
-    assert_eq!(trace.keys.len(), 50);
-    for op in [Op::Get, Op::Set, Op::Delete] {
-        assert!(trace.rows.iter().any(|row| row.op == op), "{op:?}: {told}");
+    let text = std::fs::read_to_string(file.path()).unwrap();
+    let mut lines = text.lines().filter(|line| !line.starts_with('#'));
+    assert!(lines.next().unwrap().starts_with("time_s,key,size,op,ttl"));
+    let rows = Vec::from_iter(lines.map(|line| Vec::from_iter(line.split(','))));
+    assert_eq!(BTreeSet::from_iter(rows.iter().map(|row| row[1])).len(), 50);
+    for op in ["get", "set", "delete"] {
+        assert!(rows.iter().any(|row| row[3] == op), "{op}: {told}");
     }
-    let stored = trace.rows.iter().find(|row| row.op == Op::Set).unwrap();
-    assert_eq!(stored.ttl_seconds, Some(300));
+    let stored = rows.iter().find(|row| row[3] == "set").unwrap();
+    assert_eq!(stored[4], "300");
 }

@@ -6,9 +6,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use loadtest::measure::metrics::METRICS;
-use loadtest::report::compare::{Comparison, Group};
-
 /// A scenario in which a server stops and is replaced. It runs once with two nodes and once with four.
 const SCENARIO: &str = r#"
 name = "replace"
@@ -122,15 +119,20 @@ fn has_a_dip_behind_its_mark(rows: &[Vec<String>], lines: usize) {
 fn three_cards_keep_their_words_whole(run: &str, page: &Path) {
     // A late run has the most words.
     let late = run.replace(r#""was_starved":false"#, r#""was_starved":true"#);
-    let groups = ["cold, modulo", "cold, rendezvous", "warm"].map(|name| Group {
-        name: name.to_owned(),
-        runs: vec![serde_json::from_str(&late).unwrap()],
-    });
-    std::fs::write(
-        page,
-        loadtest::report::page::comparison(&groups, &Comparison::of(&groups)),
-    )
-    .unwrap();
+    let runs = tempfile::tempdir().unwrap();
+    let directories = ["cold, modulo", "cold, rendezvous", "warm"].map(|name| runs.path().join(name));
+    for directory in &directories {
+        std::fs::create_dir(directory).unwrap();
+        std::fs::write(directory.join("run.json"), &late).unwrap();
+    }
+    let compared = Command::new(env!("CARGO_BIN_EXE_loadtest"))
+        .arg("compare")
+        .args(directories)
+        .arg("--out")
+        .arg(page)
+        .output()
+        .unwrap();
+    assert!(compared.status.success(), "{compared:?}");
     if let Some(seen) = rendered(page) {
         assert!(seen.broken.is_empty() && seen.first_screen == 4, "{seen:?}");
     }
@@ -175,6 +177,12 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
     let run = std::fs::read_to_string(pages[0].with_file_name("run.json")).unwrap();
     three_cards_keep_their_words_whole(&run, &runs.join("three.html"));
     pages.push(runs.join("comparison.html"));
+    let metrics = Command::new(env!("CARGO_BIN_EXE_loadtest"))
+        .arg("explain")
+        .output()
+        .unwrap();
+    let metrics = String::from_utf8(metrics.stdout).unwrap();
+    assert!(metrics.contains("| `hit_rate.min` |"), "{metrics}");
     for page in &pages {
         let Some(seen) = rendered(page) else {
             eprintln!("skipped: no chromium on PATH");
@@ -214,7 +222,7 @@ fn the_report_and_the_comparison_explain_a_dip_on_a_phone_with_the_words_of_the_
 
         let text = &seen.text;
         assert!(text.contains("Hits divided by reads"), "no explanations: {text}");
-        let raw = METRICS.iter().map(|metric| metric.name);
+        let raw = metrics.lines().filter_map(|row| row.split('`').nth(1));
         let raw = raw.filter(|name| name.contains(['_', '.']) || name.contains(|c: char| c.is_ascii_digit()));
         let wrong: Vec<&str> = raw
             .chain(["NaN", "undefined"])

@@ -13,7 +13,7 @@ use crate::fleet::Fleet;
 
 /// Whether a restarted node starts empty or with its previous items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Memory {
+pub(crate) enum Memory {
     Cold,
     /// The node restores the memory file that it saved (`cache-node --persist`).
     Warm,
@@ -21,7 +21,7 @@ pub enum Memory {
 
 impl Cluster {
     /// Adds a node outside the pool. Starts the node, unless it already runs externally.
-    pub async fn start_node(&mut self, name: &str) -> Result<(), ClusterError> {
+    pub(crate) async fn start_node(&mut self, name: &str) -> Result<(), ClusterError> {
         let node = self.new_node(name).await?;
         self.nodes.push(node);
         Ok(())
@@ -42,14 +42,6 @@ impl Cluster {
             })?,
             body,
         })
-    }
-
-    /// Replaces a node with an empty one of the same name. The old node stops once the pool uses the new one.
-    pub async fn replace_node(&mut self, fleet: &Fleet, number: usize) -> Result<(), ClusterError> {
-        self.start_successor(number).await?;
-        self.set_pool(fleet).await?;
-        self.stop_replaced().await;
-        Ok(())
     }
 
     /// Starts an empty node under the name of this one. The old node runs until [`Self::stop_replaced`].
@@ -119,7 +111,7 @@ impl Cluster {
     }
 
     /// Sets a node's relay to hold, delay or pass its traffic.
-    pub fn set_passage(&self, number: usize, passage: Passage) -> Result<(), ClusterError> {
+    pub(crate) fn set_passage(&self, number: usize, passage: Passage) -> Result<(), ClusterError> {
         match &self.nodes[number].relay {
             Some(relay) => relay.set(passage),
             None => {
@@ -133,7 +125,7 @@ impl Cluster {
     }
 
     /// Restarts a stopped node at its old address, either empty or with its saved memory file.
-    pub async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), ClusterError> {
+    pub(crate) async fn start_again(&mut self, number: usize, memory: Memory) -> Result<(), ClusterError> {
         let name = self.nodes[number].name.clone();
         let address = self.nodes[number].address;
         if memory == Memory::Cold {
@@ -149,17 +141,17 @@ impl Cluster {
     }
 
     /// Shuts a node down gracefully.
-    pub async fn stop_node(&mut self, number: usize) {
+    pub(crate) async fn stop_node(&mut self, number: usize) {
         end(std::mem::replace(&mut self.nodes[number].body, Body::Gone), false).await;
     }
 
     /// Kills a node without letting it drain.
-    pub async fn kill_node(&mut self, number: usize) {
+    pub(crate) async fn kill_node(&mut self, number: usize) {
         end(std::mem::replace(&mut self.nodes[number].body, Body::Gone), true).await;
     }
 
     /// Sends `flush_all` to these nodes concurrently.
-    pub async fn flush(&self, numbers: &[usize]) -> Result<(), ClusterError> {
+    pub(crate) async fn flush(&self, numbers: &[usize]) -> Result<(), ClusterError> {
         let nodes = numbers.iter().map(|number| (*number, ())).collect();
         let flush = Request::FlushAll(FlushAll {
             delay: None,
@@ -173,7 +165,11 @@ impl Cluster {
     }
 
     /// Sends `touch` for each node's keys, to all nodes concurrently. Missing keys are ignored.
-    pub async fn touch(&self, nodes: Vec<(usize, Vec<Vec<u8>>)>, exptime: i64) -> Result<(), ClusterError> {
+    pub(crate) async fn touch(
+        &self,
+        nodes: Vec<(usize, Vec<Vec<u8>>)>,
+        exptime: i64,
+    ) -> Result<(), ClusterError> {
         self.on_each(nodes, async |node, keys| touch(node, &keys, exptime).await)
             .await
     }
@@ -199,7 +195,7 @@ impl Cluster {
     }
 
     /// Sets each router's pool to the fleet's current members. Returns once the routers use the new list.
-    pub async fn set_pool(&self, fleet: &Fleet) -> Result<(), ClusterError> {
+    pub(crate) async fn set_pool(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         if let Some(members) = &self.members {
             return self.set_members(members, fleet).await;
         }
@@ -236,7 +232,7 @@ impl Cluster {
     }
 
     /// Stops all routers and nodes that we started, routers first.
-    pub async fn shutdown(mut self) {
+    pub(crate) async fn shutdown(mut self) {
         for router in self.routers.drain(..) {
             end(router.body, false).await;
         }

@@ -4,7 +4,7 @@ use service::admin::Token;
 use service::admin::client::{self, RequestError};
 
 /// Sends a request with a body (none for GET) to `HOST:PORT` and returns the body of a 2xx answer.
-pub async fn request(
+pub(crate) async fn request(
     method: &str,
     address: &str,
     path: &str,

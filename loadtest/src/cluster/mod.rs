@@ -3,14 +3,14 @@
 //! (`node1`, …), not by address, so key placement is the same in every run.
 
 mod change;
-pub mod http;
+pub(crate) mod http;
 mod members;
 mod node;
 mod options;
 mod pool;
-pub mod process;
-pub mod procfs;
-pub mod proxy;
+pub(crate) mod process;
+pub(crate) mod procfs;
+pub(crate) mod proxy;
 mod routing;
 mod start;
 
@@ -24,15 +24,15 @@ use std::task::Poll;
 use service::admin::client::RequestError;
 use service::admin::{Token, TokenError};
 
-pub use self::change::Memory;
+pub(crate) use self::change::Memory;
 use self::members::Members;
 pub(crate) use self::node::TIMEOUT;
-pub use self::node::connect;
+pub(crate) use self::node::connect;
 pub(crate) use self::options::{Behaviour, EARLY_JITTER};
 pub(crate) use self::pool::{Pool, changes_pool};
 use self::process::{Process, ProcessError};
 use self::proxy::Proxy;
-pub use self::routing::GUTTER_EXPTIME;
+pub(crate) use self::routing::GUTTER_EXPTIME;
 use crate::access::{Access, Endpoint};
 use crate::fleet::Fleet;
 use crate::measure::description::{self, ClusterDescription, Routing};
@@ -40,7 +40,7 @@ use crate::scenario::{ClusterSpec, Mode, Nodes, RouterSpec, name_of};
 
 /// An error while starting or changing the cluster.
 #[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
+pub(crate) enum ClusterError {
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
@@ -74,7 +74,7 @@ enum Body {
 
 /// A current or former cache node. It has the same index here as in the fleet.
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     pub name: String,
     /// The node's listen address. Clients may connect through a relay instead: see [`Node::front`].
     pub address: SocketAddr,
@@ -91,7 +91,7 @@ struct Router {
 
 /// The nodes and routers of the cluster under test.
 #[derive(Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     spec: ClusterSpec,
     nodes: Vec<Node>,
     /// Nodes that were replaced, and run until the routers have copied their items.
@@ -113,7 +113,7 @@ pub struct Cluster {
 
 /// Features that every node needs because of the scenario's events.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Needs {
+pub(crate) struct Needs {
     /// Put a relay in front of each node, so that the node can be partitioned or slowed down.
     pub relay: bool,
     /// Give each node a directory to persist its memory in, so that it can restart warm.
@@ -126,12 +126,12 @@ impl Node {
     /// Returns the address that clients connect to: the node's relay if it has one, otherwise the node
     /// itself.
     #[must_use]
-    pub fn front(&self) -> SocketAddr {
+    pub(crate) fn front(&self) -> SocketAddr {
         self.relay.as_ref().map_or(self.address, |relay| relay.address)
     }
 
     #[must_use]
-    pub fn pid(&self) -> Option<u32> {
+    pub(crate) fn pid(&self) -> Option<u32> {
         match &self.body {
             Body::Process(process) => Some(process.pid),
             Body::Node(_) | Body::Router(_) | Body::Elsewhere | Body::Gone => None,
@@ -140,14 +140,14 @@ impl Node {
 
     /// False if we have stopped or killed the node.
     #[must_use]
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         !matches!(self.body, Body::Gone)
     }
 }
 
 impl Cluster {
     /// Starts the cluster. Its processes write their logs to the directory `logs`.
-    pub async fn start(
+    pub(crate) async fn start(
         spec: &ClusterSpec,
         fleet: &Fleet,
         logs: &Path,
@@ -188,13 +188,13 @@ impl Cluster {
 
     /// Uses TLS and a login for all nodes and routers.
     #[must_use]
-    pub fn with_access(self, access: Access) -> Self {
+    pub(crate) fn with_access(self, access: Access) -> Self {
         Self { access, ..self }
     }
 
     /// How to connect to a node or a router.
     #[must_use]
-    pub fn endpoint(&self, address: SocketAddr) -> Endpoint {
+    pub(crate) fn endpoint(&self, address: SocketAddr) -> Endpoint {
         let written = self.written.get(&address);
         self.access.to(address, written.map_or("", String::as_str))
     }
@@ -223,25 +223,25 @@ impl Cluster {
     }
 
     #[must_use]
-    pub fn nodes(&self) -> &[Node] {
+    pub(crate) fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
     /// Returns the routers' addresses, over which clients spread their connections. Empty if there is no
     /// router.
     #[must_use]
-    pub fn router_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn router_addresses(&self) -> Vec<SocketAddr> {
         self.routers.iter().map(|router| router.address).collect()
     }
 
     #[must_use]
-    pub fn is_routed(&self) -> bool {
+    pub(crate) fn is_routed(&self) -> bool {
         !self.routers.is_empty() || self.members.is_some()
     }
 
     /// Returns the name and pid of each router that runs as our child process.
     #[must_use]
-    pub fn router_pids(&self) -> Vec<(String, u32)> {
+    pub(crate) fn router_pids(&self) -> Vec<(String, u32)> {
         let pid = |(place, router): (usize, &Router)| match &router.body {
             Body::Process(process) => Some((router_name(place), process.pid)),
             Body::Node(_) | Body::Router(_) | Body::Elsewhere | Body::Gone => None,
@@ -251,7 +251,7 @@ impl Cluster {
 
     /// Returns a one-line, human-readable description of the cluster.
     #[must_use]
-    pub fn describe(spec: &ClusterSpec) -> String {
+    pub(crate) fn describe(spec: &ClusterSpec) -> String {
         if let Some(RouterSpec::Running(router)) = &spec.router
             && spec.has_only_router()
         {

@@ -25,7 +25,7 @@ const LOG_TAIL: usize = 2000;
 
 /// A child process that this program started.
 #[derive(Debug)]
-pub struct Process {
+pub(crate) struct Process {
     child: Child,
     pub pid: u32,
     pub address: SocketAddr,
@@ -34,7 +34,7 @@ pub struct Process {
 
 /// The program that a child process runs.
 #[derive(Debug, Clone)]
-pub enum Program {
+pub(crate) enum Program {
     /// This executable, with the subcommand `cache-node` or `router`. It prints `ready …` to standard output
     /// once it has started.
     Own(&'static str),
@@ -43,7 +43,7 @@ pub enum Program {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum ProcessError {
+pub(crate) enum ProcessError {
     #[error("{program} could not be started: {source}")]
     Spawn { program: String, source: io::Error },
     #[error("{program} ended before it was ready: {why}")]
@@ -56,7 +56,7 @@ pub enum ProcessError {
 
 impl Process {
     /// Starts a program and waits until it accepts clients. Its standard error goes to the file `log`.
-    pub async fn start(program: &Program, args: &[String], log: &Path) -> Result<Self, ProcessError> {
+    pub(crate) async fn start(program: &Program, args: &[String], log: &Path) -> Result<Self, ProcessError> {
         let name = program.name();
         let spawn = |source| ProcessError::Spawn {
             program: name.clone(),
@@ -208,13 +208,13 @@ impl Process {
     }
 
     /// Sends SIGKILL and waits until the process has exited.
-    pub async fn kill(mut self) {
+    pub(crate) async fn kill(mut self) {
         // The process may have exited already, so ignore the error.
         let _ = self.child.kill().await;
     }
 
     /// Sends SIGTERM, and then SIGKILL if the process does not exit in time.
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
             && matches!(self.child.try_wait(), Ok(None))
         {
@@ -231,7 +231,7 @@ impl Process {
     }
 
     /// Returns whether the process is still running.
-    pub fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 }
@@ -268,7 +268,7 @@ fn tail(log: &Path) -> String {
 }
 
 /// Returns a port that was free a moment ago, for programs that cannot pick a free port themselves.
-pub fn free_port() -> io::Result<u16> {
+pub(crate) fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }
 

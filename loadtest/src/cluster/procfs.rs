@@ -8,7 +8,7 @@ use std::path::Path;
 /// Returns the CPU time of a process's live threads in nanoseconds, from `schedstat` (the ticks in `stat` are
 /// too coarse to divide by requests). Exited threads are not counted, so sample only long-lived servers.
 #[must_use]
-pub fn cpu_nanos(pid: u32) -> Option<u64> {
+pub(crate) fn cpu_nanos(pid: u32) -> Option<u64> {
     let mut total = 0_u64;
     for task in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
         // A thread may end between the listing and the reading.
@@ -22,7 +22,7 @@ pub fn cpu_nanos(pid: u32) -> Option<u64> {
 
 /// Returns a process's resident memory in bytes.
 #[must_use]
-pub fn rss_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn rss_bytes(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     resident_bytes(&statm, rustix::param::page_size() as u64)
 }

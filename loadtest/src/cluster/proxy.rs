@@ -24,7 +24,7 @@ const DELAYED_MAX: usize = 256;
 
 /// How the TCP relay in front of a node currently treats traffic. The relay simulates network faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Passage {
+pub(crate) enum Passage {
     #[default]
     Open,
     /// Holds all traffic, to simulate packet loss.
@@ -41,7 +41,7 @@ enum Way {
 
 /// A running relay. Dropping it stops the relay and closes all of its connections.
 #[derive(Debug)]
-pub struct Proxy {
+pub(crate) struct Proxy {
     /// The relay's listening address, which clients connect to.
     pub address: SocketAddr,
     passage: watch::Sender<Passage>,
@@ -50,7 +50,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// Starts a relay that forwards connections to `target`.
-    pub fn start(target: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
@@ -69,7 +69,7 @@ impl Proxy {
         })
     }
 
-    pub fn set(&self, passage: Passage) {
+    pub(crate) fn set(&self, passage: Passage) {
         self.passage.send_replace(passage);
     }
 }

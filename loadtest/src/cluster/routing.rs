@@ -9,7 +9,7 @@ use crate::fleet::{FAILOVER_TRIES, Fleet};
 use crate::scenario::OnNodeDown;
 
 /// Maximum TTL, in seconds, of a dead node's items in the gutter pool. It limits how stale they can get.
-pub const GUTTER_EXPTIME: u32 = 60;
+pub(crate) const GUTTER_EXPTIME: u32 = 60;
 
 impl Cluster {
     /// Returns the path of the router's configuration file.
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Rewrites the configuration from the fleet and makes every router reload it.
-    pub async fn reload(&self, fleet: &Fleet) -> Result<(), ClusterError> {
+    pub(crate) async fn reload(&self, fleet: &Fleet) -> Result<(), ClusterError> {
         self.write_configuration(fleet)?;
         for router in &self.routers {
             self.ask(router, "/reload", "").await?;

@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The arguments of `loadtest ask`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct AskArgs {
+pub(crate) struct AskArgs {
     /// Admin address and path. Example: 127.0.0.1:9111/readyz
     #[arg(value_name = "HOST:PORT/PATH")]
     pub url: String,
@@ -27,7 +27,7 @@ pub struct AskArgs {
 /// Sends a GET request and prints the response. Exits with 1 if there is no response or its status is not
 /// 2xx.
 #[must_use]
-pub fn ask(args: &AskArgs) -> Exit {
+pub(crate) fn ask(args: &AskArgs) -> Exit {
     let url = args.url.trim_start_matches("http://");
     let (address, path) = url.split_at(url.find('/').unwrap_or(url.len()));
     let path = if path.is_empty() { "/" } else { path };
@@ -36,7 +36,7 @@ pub fn ask(args: &AskArgs) -> Exit {
 
 /// The arguments of `loadtest leave`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct LeaveArgs {
+pub(crate) struct LeaveArgs {
     /// Name of the server [default: the name of this machine]
     #[arg(value_name = "SERVER")]
     pub server: Option<String>,
@@ -54,7 +54,7 @@ pub struct LeaveArgs {
 /// Asks the router to remove a server from its pools, and waits until the server's items are copied to the
 /// other servers.
 #[must_use]
-pub fn leave(args: &LeaveArgs) -> Exit {
+pub(crate) fn leave(args: &LeaveArgs) -> Exit {
     let token = match args.admin_token.as_deref().map(Token::new).transpose() {
         Ok(token) => token,
         Err(why) => {

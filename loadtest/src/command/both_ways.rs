@@ -28,7 +28,7 @@ send 600,000 requests of a real trace. This happens twice, in about two minutes:
 
 /// Runs both demo variants and charts their hit rates.
 #[must_use]
-pub fn main() -> Exit {
+pub(crate) fn main() -> Exit {
     both().unwrap_or_else(|exit| exit)
 }
 

@@ -15,7 +15,7 @@ use crate::scenario::{Length, Loop, Mode, Overrides, Scenario, builtin, check_on
 
 /// The arguments of `loadtest check`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// A scenario file, or `builtin:NAME`
     #[arg(value_name = "FILE|builtin:NAME")]
     pub scenario: String,
@@ -28,7 +28,7 @@ pub struct CheckArgs {
 
 /// Validates the scenario and prints its summary, or its full TOML.
 #[must_use]
-pub fn main(args: &CheckArgs) -> Exit {
+pub(crate) fn main(args: &CheckArgs) -> Exit {
     match check_only(&args.scenario, &args.overrides) {
         Ok(scenario) => {
             if let Err(exit) = super::check_options(&args.scenario, &scenario) {
@@ -121,7 +121,7 @@ fn touches(scenario: &Scenario) -> String {
 
 /// Prints the built-in scenarios, each with its duration and description.
 #[must_use]
-pub fn list() -> Exit {
+pub(crate) fn list() -> Exit {
     let mut out = String::new();
     for name in builtin::names() {
         match load(&format!("builtin:{name}"), &Overrides::default()) {

@@ -11,7 +11,7 @@ use crate::report::{page, read, write};
 
 /// The arguments of `loadtest compare`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CompareArgs {
+pub(crate) struct CompareArgs {
     /// Directories of two or more runs, the baseline first. Join repeated runs with commas
     #[arg(value_name = "RUN[,RUN…]", required = true, num_args = 2..)]
     pub runs: Vec<String>,
@@ -26,7 +26,7 @@ pub struct CompareArgs {
 
 /// Reads the runs, prints their comparison and applies the `--fail-on` checks.
 #[must_use]
-pub fn main(args: &CompareArgs) -> Exit {
+pub(crate) fn main(args: &CompareArgs) -> Exit {
     if let Some(path) = &args.out
         && let Err(exit) = output::check("--out", path, Content::Page, &[])
     {

@@ -8,7 +8,7 @@ use crate::program;
 
 /// The arguments of `loadtest completions`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Your shell. Example: loadtest completions bash > /etc/bash_completion.d/loadtest
     #[arg(value_enum)]
     pub shell: Shell,
@@ -16,7 +16,7 @@ pub struct CompletionsArgs {
 
 /// Prints the shell completion script for `command`.
 #[must_use]
-pub fn completions(args: &CompletionsArgs, command: &mut clap::Command) -> Exit {
+pub(crate) fn completions(args: &CompletionsArgs, command: &mut clap::Command) -> Exit {
     let mut text = Vec::new();
     clap_complete::generate(args.shell, command, program::name(), &mut text);
     super::print(&String::from_utf8_lossy(&text))
@@ -24,7 +24,7 @@ pub fn completions(args: &CompletionsArgs, command: &mut clap::Command) -> Exit 
 
 /// Prints the man page, with a section for each subcommand.
 #[must_use]
-pub fn man(page: clap::Command) -> Exit {
+pub(crate) fn man(page: clap::Command) -> Exit {
     let mut text = Vec::new();
     let commands: Vec<clap::Command> = page
         .get_subcommands()

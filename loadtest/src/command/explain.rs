@@ -11,7 +11,7 @@ const EXPORTED: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// The arguments of `loadtest explain`.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// Metric, reason for misses or exit code, such as `hit_rate.min`, `router_gets_total`, `remapped` or `99` [default: all metrics of runs]
     #[arg(value_name = "WORD", num_args = 0..)]
     pub word: Vec<String>,
@@ -19,7 +19,7 @@ pub struct ExplainArgs {
 
 /// Prints the explanation of the given term, or the table of all metrics if no term is given.
 #[must_use]
-pub fn main(args: &ExplainArgs) -> Exit {
+pub(crate) fn main(args: &ExplainArgs) -> Exit {
     let words = &args.word;
     if words.is_empty() {
         return super::print(&table());
@@ -105,7 +105,7 @@ fn exported_meanings(asked: &str) -> Vec<String> {
 
 /// All metrics as a Markdown table.
 #[must_use]
-pub fn table() -> String {
+pub(crate) fn table() -> String {
     let rows = METRICS
         .iter()
         .map(|metric| format!("| `{}` | {} | {} |\n", metric.name, metric.title(), metric.help));

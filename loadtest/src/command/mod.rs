@@ -1,26 +1,26 @@
 //! The subcommands, one per module. Each reads its arguments, calls the library, prints the result and
 //! returns an exit code.
 
-pub mod ask;
-pub mod bench;
-pub mod both_ways;
-pub mod check;
-pub mod compare;
-pub mod completions;
-pub mod explain;
-pub mod forecast;
+pub(crate) mod ask;
+pub(crate) mod bench;
+pub(crate) mod both_ways;
+pub(crate) mod check;
+pub(crate) mod compare;
+pub(crate) mod completions;
+pub(crate) mod explain;
+pub(crate) mod forecast;
 mod observe;
 mod output;
 mod own_cluster;
 pub(crate) mod playground;
-pub mod record;
-pub mod report;
+pub(crate) mod record;
+pub(crate) mod report;
 pub(crate) mod resize;
-pub mod run;
+pub(crate) mod run;
 mod running;
 mod sightings;
-pub mod topology;
-pub mod trace;
+pub(crate) mod topology;
+pub(crate) mod trace;
 
 use std::io;
 use std::net::SocketAddr;

@@ -21,7 +21,7 @@ const USUAL_FILE: &str = "recording.csv";
 
 /// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct RecordArgs {
+pub(crate) struct RecordArgs {
     /// Record only these of --servers [default: all]. Example: --nodes 10.0.0.1:11211
     #[arg(long, value_name = "A,B,C", value_delimiter = ',', display_order = 1)]
     pub nodes: Vec<String>,
@@ -60,7 +60,7 @@ fn share(text: &str) -> Result<f64, String> {
 
 /// Records the servers' traffic and writes it to a trace file.
 #[must_use]
-pub fn main(args: &RecordArgs) -> Exit {
+pub(crate) fn main(args: &RecordArgs) -> Exit {
     if let Err(exit) = output::check("--out", &args.out, Content::Recording, &[]) {
         return exit;
     }

@@ -9,7 +9,7 @@ use crate::report::{card, page, read, write};
 
 /// The arguments of `loadtest report`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     /// Directory of the run, or its run.json
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
@@ -21,7 +21,7 @@ pub struct ReportArgs {
 /// Regenerates the HTML report and prints the run's summary. Exits with 0 if that worked, whatever the run's
 /// verdict was.
 #[must_use]
-pub fn main(args: &ReportArgs) -> Exit {
+pub(crate) fn main(args: &ReportArgs) -> Exit {
     let outcome = match read(&args.run) {
         Ok(outcome) => outcome,
         Err(error) => return refuse(&error, Exit::BadInput),

@@ -34,7 +34,7 @@ const STDOUT: &str = "-";
 
 /// The arguments of `loadtest run`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// A scenario file, or `builtin:NAME` (see `loadtest list`)
     #[arg(
         value_name = "FILE|builtin:NAME",
@@ -114,7 +114,7 @@ impl RunArgs {
 
 /// Runs the scenario and reports.
 #[must_use]
-pub fn main(mut args: RunArgs) -> Exit {
+pub(crate) fn main(mut args: RunArgs) -> Exit {
     let setting = args.router.as_ref().map(|router| {
         let router = router.trim().trim_start_matches("http://").trim_end_matches('/');
         format!(

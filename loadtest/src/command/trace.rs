@@ -17,14 +17,14 @@ const SKEW_GETS_MIN: u32 = 10;
 
 /// The arguments of `loadtest trace`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct TraceArgs {
+pub(crate) struct TraceArgs {
     #[command(subcommand)]
     pub what: What,
 }
 
 /// What to do with the trace.
 #[derive(Debug, Clone, clap::Subcommand)]
-pub enum What {
+pub(crate) enum What {
     /// Print the number of requests and keys, their sizes and popularity, and the hit rate for each cache size
     Stat(Source),
     /// Print the first rows as CSV
@@ -47,7 +47,7 @@ pub enum What {
 
 /// The trace.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Source {
+pub(crate) struct Source {
     /// A trace in any form that a scenario takes, or `builtin:twitter-c52`
     #[arg(value_name = "FILE")]
     pub file: String,
@@ -58,7 +58,7 @@ pub struct Source {
 
 /// Reads the trace and runs the subcommand.
 #[must_use]
-pub fn main(args: &TraceArgs) -> Exit {
+pub(crate) fn main(args: &TraceArgs) -> Exit {
     let (source, limit) = match &args.what {
         What::Stat(source) | What::Convert { source, .. } => (source, source.limit),
         What::Head { source, rows } => (source, Some(source.limit.unwrap_or(*rows).min(*rows))),

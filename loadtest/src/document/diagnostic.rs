@@ -9,7 +9,7 @@ use service::nearest;
 
 /// A text that scenario values came from: a file, a built-in scenario or a command-line flag.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Source {
+pub(crate) struct Source {
     /// The source's name in error messages, such as a path, `builtin:smoke` or `--set`.
     pub name: String,
     pub text: String,
@@ -19,7 +19,7 @@ pub struct Source {
 
 /// The location of a key or value: a byte range in its source text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Origin {
+pub(crate) struct Origin {
     pub source: Arc<Source>,
     pub span: Range<usize>,
 }
@@ -27,7 +27,7 @@ pub struct Origin {
 impl Origin {
     /// Narrows the span to its first line, so that an error does not underline a whole table.
     #[must_use]
-    pub fn first_line(&self) -> Self {
+    pub(crate) fn first_line(&self) -> Self {
         let text = &self.source.text;
         let start = self.span.start.min(text.len());
         let end = text[start..].find('\n').map_or(text.len(), |at| start + at);
@@ -40,7 +40,7 @@ impl Origin {
     /// Returns a part of this span. `inner` is a byte range that starts counting after the first `prefix`
     /// bytes of the span, such as an opening quote.
     #[must_use]
-    pub fn narrowed(&self, prefix: usize, inner: Range<usize>) -> Self {
+    pub(crate) fn narrowed(&self, prefix: usize, inner: Range<usize>) -> Self {
         let at = |offset: usize| (self.span.start + prefix + offset).min(self.span.end);
         Self {
             source: self.source.clone(),
@@ -51,7 +51,7 @@ impl Origin {
 
 /// A scenario error, with enough detail to fix it without the manual.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Diagnostic {
+pub(crate) struct Diagnostic {
     pub origin: Origin,
     /// The error message, such as "unknown key `vnode` in [cluster]".
     pub message: String,
@@ -61,7 +61,7 @@ pub struct Diagnostic {
 
 impl Diagnostic {
     #[must_use]
-    pub fn new(origin: &Origin, message: impl Into<String>, expected: impl Into<String>) -> Self {
+    pub(crate) fn new(origin: &Origin, message: impl Into<String>, expected: impl Into<String>) -> Self {
         Self {
             origin: origin.clone(),
             message: message.into(),
@@ -126,7 +126,7 @@ fn floor_boundary(text: &str, at: usize) -> usize {
 
 /// Builds the hint for an unknown name: `did you mean X? expected one of: A, B, C`.
 #[must_use]
-pub fn one_of(word: &str, candidates: &[&str]) -> String {
+pub(crate) fn one_of(word: &str, candidates: &[&str]) -> String {
     let list = candidates.join(", ");
     match nearest(word, candidates.iter().copied()) {
         Some(near) => format!("did you mean `{near}`? expected one of: {list}"),

@@ -9,20 +9,20 @@ use toml::de::{DeTable, DeValue};
 use super::diagnostic::{Diagnostic, Origin, Source};
 
 /// TOML keys that select an enum variant, as in `{ dist = "zipf", alpha = 0.99 }` or `do = "add_node"`.
-pub const TAGS: [&str; 2] = ["dist", "do"];
+pub(crate) const TAGS: [&str; 2] = ["dist", "do"];
 
 /// Values nested deeper than this are refused (no scenario needs more than four levels).
 const DEPTH_MAX: usize = 16;
 
 /// A value and its source location.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Node {
+pub(crate) struct Node {
     pub origin: Origin,
     pub value: Value,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Value {
+pub(crate) enum Value {
     String(String),
     Integer(i64),
     Float(f64),
@@ -35,7 +35,7 @@ pub enum Value {
 
 /// A `key = value` pair in a TOML table. Entries keep the order of the file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub key: String,
     pub key_origin: Origin,
     pub node: Node,
@@ -43,7 +43,7 @@ pub struct Entry {
 
 impl Node {
     /// Returns a table's value for `key`.
-    pub fn get(&self, key: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         match &self.value {
             Value::Table(entries) => entries
                 .iter()
@@ -54,7 +54,7 @@ impl Node {
     }
 
     /// Removes and returns a table's entry for `key`.
-    pub fn take(&mut self, key: &str) -> Option<Entry> {
+    pub(crate) fn take(&mut self, key: &str) -> Option<Entry> {
         match &mut self.value {
             Value::Table(entries) => {
                 let at = entries.iter().position(|entry| entry.key == key)?;
@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// Mutable access to a table's value for `key`.
-    pub fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
         match &mut self.value {
             Value::Table(entries) => entries
                 .iter_mut()
@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// Sets a table's value for `key`, replacing any existing value.
-    pub fn put(&mut self, key: &str, value: Value) {
+    pub(crate) fn put(&mut self, key: &str, value: Value) {
         let origin = self.origin.clone();
         if let Some(node) = self.get_mut(key) {
             node.value = value;
@@ -90,32 +90,22 @@ impl Node {
     }
 
     /// Mutable access to an array's items.
-    pub fn items_mut(&mut self) -> &mut [Self] {
+    pub(crate) fn items_mut(&mut self) -> &mut [Self] {
         match &mut self.value {
             Value::Array(items) => items,
             _ => &mut [],
         }
     }
 
-    /// Returns an integer or float value as `f64`, or `None` for other types.
-    pub fn number(&self) -> Option<f64> {
-        match &self.value {
-            Value::Integer(number) => Some(*number as f64),
-            Value::Float(number) => Some(*number),
-            Value::String(text) => crate::quantity::number(text),
-            _ => None,
-        }
-    }
-
     /// An array's items. Empty for other value types.
-    pub fn items(&self) -> &[Self] {
+    pub(crate) fn items(&self) -> &[Self] {
         match &self.value {
             Value::Array(items) => items,
             _ => &[],
         }
     }
 
-    pub fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::String(text) => Some(text),
             _ => None,
@@ -123,7 +113,7 @@ impl Node {
     }
 
     /// Formats the value as single-line TOML.
-    pub fn inline(&self) -> String {
+    pub(crate) fn inline(&self) -> String {
         match &self.value {
             Value::String(text) => toml::Value::String(text.clone()).to_string(),
             Value::Integer(number) => number.to_string(),
@@ -143,7 +133,7 @@ impl Node {
 
     /// Formats the tree as a TOML file: plain values first, then a section for each table and for each item
     /// in an array of tables.
-    pub fn document(&self) -> String {
+    pub(crate) fn document(&self) -> String {
         let Value::Table(entries) = &self.value else {
             return self.inline();
         };
@@ -186,7 +176,7 @@ impl Entry {
 }
 
 /// Parses a whole TOML text.
-pub fn parse(source: &Arc<Source>) -> Result<Node, Diagnostic> {
+pub(crate) fn parse(source: &Arc<Source>) -> Result<Node, Diagnostic> {
     let place = |span: Range<usize>| Origin {
         source: source.clone(),
         span,
@@ -206,7 +196,7 @@ pub fn parse(source: &Arc<Source>) -> Result<Node, Diagnostic> {
 }
 
 /// Parses the value of `--set path=value` at `span` of its source: TOML, or a bare word taken as a string.
-pub fn parse_value(source: &Arc<Source>, span: Range<usize>) -> Result<Node, Diagnostic> {
+pub(crate) fn parse_value(source: &Arc<Source>, span: Range<usize>) -> Result<Node, Diagnostic> {
     let origin = Origin {
         source: source.clone(),
         span: span.clone(),
@@ -318,7 +308,7 @@ fn convert(
 
 /// Merges `over` into `base`. Tables merge key by key, and other values are replaced. A table that selects
 /// another variant is replaced too, because the old variant's keys no longer apply.
-pub fn merge(base: Node, over: Node) -> Node {
+pub(crate) fn merge(base: Node, over: Node) -> Node {
     let (Value::Table(mut below), Value::Table(above)) = (base.value, &over.value) else {
         return over;
     };
@@ -346,7 +336,7 @@ pub fn merge(base: Node, over: Node) -> Node {
 
 /// Sets `value` at a dotted path. A segment selects a table entry by key, or an item in an array of tables by
 /// index (from 0) or by `name`. Missing tables are created, but missing arrays are not.
-pub fn set(root: &mut Node, path: &[(String, Origin)], value: Node) -> Result<(), Diagnostic> {
+pub(crate) fn set(root: &mut Node, path: &[(String, Origin)], value: Node) -> Result<(), Diagnostic> {
     let Some(((segment, origin), rest)) = path.split_first() else {
         *root = value;
         return Ok(());

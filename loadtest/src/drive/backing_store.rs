@@ -16,7 +16,7 @@ use crate::workload::sizes::{self, Distribution};
 
 /// The result of a backing store read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub(crate) enum Answer {
     Found,
     /// The read timed out.
     GaveUp,
@@ -26,7 +26,7 @@ pub enum Answer {
 
 /// A simulated backing store. `T` identifies the caller of a read.
 #[derive(Debug)]
-pub struct BackingStore<T> {
+pub(crate) struct BackingStore<T> {
     /// Minimum nanoseconds between the starts of two reads. 0 means unlimited capacity.
     gap: f64,
     latency: Distribution,
@@ -81,7 +81,7 @@ impl<T> Eq for Coming<T> {}
 
 impl<T> BackingStore<T> {
     #[must_use]
-    pub fn new(spec: &Backend, random: Random) -> Self {
+    pub(crate) fn new(spec: &Backend, random: Random) -> Self {
         Self {
             gap: gap(spec.capacity),
             latency: spec.latency.0.clone(),
@@ -112,7 +112,7 @@ impl<T> BackingStore<T> {
     }
 
     /// Changes the capacity, service time or failure rate for reads that arrive from `now` on.
-    pub fn change(
+    pub(crate) fn change(
         &mut self,
         now: Nanos,
         capacity: Option<f64>,
@@ -158,7 +158,7 @@ impl<T> BackingStore<T> {
         clippy::cast_sign_loss,
         reason = "floats saturate; times are positive"
     )]
-    pub fn ask(&mut self, now: Nanos, asker: T) {
+    pub(crate) fn ask(&mut self, now: Nanos, asker: T) {
         self.asked += 1;
         if let (Some(limits), Some(site)) = (self.limits(), &mut self.site) {
             self.free_at = now as f64 + site.arrive(now, limits) * self.gap;
@@ -192,7 +192,7 @@ impl<T> BackingStore<T> {
     }
 
     /// Removes and returns the next read that has completed by `now`.
-    pub fn answered(&mut self, now: Nanos) -> Option<(T, Answer)> {
+    pub(crate) fn answered(&mut self, now: Nanos) -> Option<(T, Answer)> {
         self.next_at().filter(|at| *at <= now)?;
         self.answers
             .pop()
@@ -201,7 +201,7 @@ impl<T> BackingStore<T> {
 
     /// Returns the time at which the next read completes.
     #[must_use]
-    pub fn next_at(&self) -> Option<Nanos> {
+    pub(crate) fn next_at(&self) -> Option<Nanos> {
         self.answers.peek().map(|Reverse(coming)| coming.at)
     }
 
@@ -212,7 +212,7 @@ impl<T> BackingStore<T> {
         clippy::cast_sign_loss,
         reason = "a queue, saturating"
     )]
-    pub fn queue(&self, now: Nanos) -> u64 {
+    pub(crate) fn queue(&self, now: Nanos) -> u64 {
         if self.gap > 0.0 {
             ((self.free_at - now as f64) / self.gap).max(0.0) as u64
         } else {
@@ -222,7 +222,7 @@ impl<T> BackingStore<T> {
 
     /// Returns the store's capacity in reads per second, or `None` if it is unlimited.
     #[must_use]
-    pub fn capacity(&self) -> Option<f64> {
+    pub(crate) fn capacity(&self) -> Option<f64> {
         (self.gap > 0.0).then(|| 1e9 / self.gap)
     }
 }

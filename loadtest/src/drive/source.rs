@@ -12,7 +12,7 @@ use crate::workload::seed::Random;
 use crate::workload::trace::{self, Row};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Op {
+pub(crate) enum Op {
     Get,
     Set,
     Delete,
@@ -20,7 +20,7 @@ pub enum Op {
 
 /// A get, set or delete for the load generator to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request {
+pub(crate) struct Request {
     pub op: Op,
     pub key: u32,
     pub value_len: u32,
@@ -32,7 +32,7 @@ pub struct Request {
 /// Generates gets for keys that are requested only once. They reuse a range of key numbers, and a new version
 /// suffix makes each use a distinct key.
 #[derive(Debug, Clone)]
-pub struct Lone {
+pub(crate) struct Lone {
     /// The fraction of gets for keys that are requested only once.
     pub share: f64,
     pub places: std::ops::Range<u32>,
@@ -48,7 +48,7 @@ impl Lone {
 }
 
 #[derive(Debug, Clone)]
-pub enum Source {
+pub(crate) enum Source {
     Drawn {
         popularity: Popularity,
         mix: Mix,
@@ -65,11 +65,7 @@ pub enum Source {
 
 impl Source {
     /// Returns the next request, or `None` when the trace has ended.
-    #[expect(
-        clippy::should_implement_trait,
-        reason = "an iterator would hide that it is also looked into"
-    )]
-    pub fn next(&mut self) -> Option<Request> {
+    pub(crate) fn next(&mut self) -> Option<Request> {
         match self {
             Self::Drawn {
                 popularity,
@@ -120,7 +116,7 @@ impl Source {
     }
 
     /// Returns the next trace row only if it satisfies `wanted`. A random source always returns a get.
-    pub fn next_if(&mut self, wanted: impl Fn(&Request) -> bool) -> Option<Request> {
+    pub(crate) fn next_if(&mut self, wanted: impl Fn(&Request) -> bool) -> Option<Request> {
         match self {
             Self::Drawn { .. } => {
                 let mut request = self.next()?;
@@ -138,7 +134,7 @@ impl Source {
     }
 
     /// Changes which keys are popular. Has no effect on a trace.
-    pub fn shift(&mut self, shift: Shift) {
+    pub(crate) fn shift(&mut self, shift: Shift) {
         if let Self::Drawn { popularity, .. } = self {
             popularity.shift(shift);
         }
@@ -146,7 +142,7 @@ impl Source {
 
     /// Returns the key with this popularity rank (0 is the most popular), or `None` for a trace.
     #[must_use]
-    pub fn key_of_rank(&self, rank: u64) -> Option<u32> {
+    pub(crate) fn key_of_rank(&self, rank: u64) -> Option<u32> {
         match self {
             Self::Drawn { popularity, .. } => {
                 u32::try_from(popularity.key_of_rank(rank.min(popularity.keys() - 1))).ok()
@@ -171,7 +167,7 @@ impl Source {
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Drawn { .. } => false,
             Self::Replay {

@@ -22,7 +22,7 @@ const VALUE_LEN_MAX: usize = 1_000_000;
 
 /// A simulated server's kind and memory size.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Capacity {
+pub(crate) enum Capacity {
     /// Stock memcached, limited to this many items of typical size. The count already reflects the overhead
     /// of slabs and headers.
     Items(f64),
@@ -35,14 +35,14 @@ pub enum Capacity {
 impl Capacity {
     /// The server's capacity as a plain number: items for `Items`, otherwise bytes.
     #[must_use]
-    pub fn amount(self) -> f64 {
+    pub(crate) fn amount(self) -> f64 {
         let (Self::Items(amount) | Self::Bytes(amount) | Self::Slabs(amount)) = self;
         amount
     }
 
     /// Scales the capacity by `factor`.
     #[must_use]
-    pub fn times(self, factor: f64) -> Self {
+    pub(crate) fn times(self, factor: f64) -> Self {
         match self {
             Self::Items(items) => Self::Items(items * factor),
             Self::Bytes(bytes) => Self::Bytes(bytes * factor),
@@ -62,7 +62,7 @@ pub(crate) enum Usage {
 }
 
 /// The simulated item store of one server.
-pub enum Cache {
+pub(crate) enum Cache {
     /// memcached's LRU, limited by item count or, with `by_size`, by slab chunk bytes.
     Memcached {
         lru: SegmentedLru,
@@ -84,7 +84,7 @@ fn whole(value: f64) -> u64 {
 }
 
 impl Cache {
-    pub fn empty(capacity: Capacity) -> Self {
+    pub(crate) fn empty(capacity: Capacity) -> Self {
         match capacity {
             Capacity::Items(amount) | Capacity::Slabs(amount) => Self::Memcached {
                 lru: SegmentedLru::new(whole(amount)),
@@ -106,7 +106,7 @@ impl Cache {
     }
 
     /// Changes the simulated server's memory limit.
-    pub fn resize(&mut self, capacity: Capacity) {
+    pub(crate) fn resize(&mut self, capacity: Capacity) {
         match (self, capacity) {
             (Self::Memcached { lru, .. }, Capacity::Items(amount) | Capacity::Slabs(amount)) => {
                 lru.set_capacity(whole(amount));
@@ -117,7 +117,7 @@ impl Cache {
     }
 
     /// Reads a key and returns whether it was a hit. `now` is in seconds since the start.
-    pub fn get(&mut self, key: &[u8], now: f64) -> bool {
+    pub(crate) fn get(&mut self, key: &[u8], now: f64) -> bool {
         self.read(key, now) != Found::Nothing
     }
 
@@ -190,7 +190,7 @@ impl Cache {
     }
 
     /// Stores a key; `size` is that of key and value, `ttl` in seconds.
-    pub fn set(&mut self, key: &[u8], size: u32, ttl: Option<u32>, now: f64) {
+    pub(crate) fn set(&mut self, key: &[u8], size: u32, ttl: Option<u32>, now: f64) {
         self.try_set(key, size, ttl, now);
     }
 
@@ -224,7 +224,7 @@ impl Cache {
         }
     }
 
-    pub fn delete(&mut self, key: &[u8], now: f64) {
+    pub(crate) fn delete(&mut self, key: &[u8], now: f64) {
         match self {
             Self::Memcached { lru, .. } => lru.delete(name(key)),
             Self::CacheNode { store, .. } => {

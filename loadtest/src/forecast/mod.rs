@@ -21,11 +21,11 @@ use std::sync::OnceLock;
 
 use cluster::{HashKind, PlacementError};
 
-pub use cache::{Cache, Capacity};
+pub(crate) use cache::{Cache, Capacity};
 pub(crate) use replicas::Wanted;
-pub use simulation::Member;
+pub(crate) use simulation::Member;
 pub(crate) use traffic::{Key, habits};
-pub use traffic::{Share, Traffic};
+pub(crate) use traffic::{Share, Traffic};
 
 use footprint::Footprint;
 use simulation::{Moved, Simulation};
@@ -86,7 +86,7 @@ const CHANGE_IN_ROUND: f64 = 0.75;
 
 /// The measured state of a running fleet.
 #[derive(Debug, Clone)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     pub members: Vec<Member>,
     pub hash: HashKind,
     pub traffic: Traffic,
@@ -101,7 +101,7 @@ pub struct Fleet {
 
 /// The change to forecast.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Change {
+pub(crate) enum Change {
     /// Replaces the fleet's server list with these members.
     Members(Vec<Member>),
     /// Replaces the fleet's server list, and a router copies the items whose keys move to another server.
@@ -112,27 +112,27 @@ pub enum Change {
 
 /// The hit rate in a window that ends `until` gets after the change.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Window {
+pub(crate) struct Window {
     pub until: f64,
     pub hit_rate: f64,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Forecast {
+pub(crate) struct Forecast {
     pub windows: Vec<Window>,
     pub for_good: f64,
 }
 
 /// Marks a forecast as uncertain, because items stay cached for longer than the recording lasted.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Guess {
+pub(crate) struct Guess {
     /// About how long an unused item stays cached before it is evicted.
     pub retention_seconds: f64,
 }
 
 /// Keys that clients use again and again in the same order.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Loop {
+pub(crate) struct Loop {
     /// The fraction of all requests that belong to this repeating sequence of keys.
     pub share: f64,
     /// How long clients take for one pass through the repeating sequence of keys.
@@ -142,7 +142,7 @@ pub struct Loop {
 }
 
 /// A simulation model of a running fleet, fitted to its recorded traffic and measured hit rate.
-pub struct Model<'a> {
+pub(crate) struct Model<'a> {
     fleet: &'a Fleet,
     footprint: Footprint,
     /// The largest memory size, as a multiple of today's, for which `stream` has enough requests to warm up.
@@ -205,13 +205,12 @@ impl Fleet {
 }
 
 impl<'a> Model<'a> {
-    /// Fits the model to the fleet's hit rate, for up to twice its memory. Calls `progress` once per step.
-    pub fn fit(fleet: &'a Fleet, progress: &mut dyn FnMut()) -> Result<Self, PlacementError> {
-        Self::fit_for(fleet, 2.0, progress)
-    }
-
-    /// Like [`Model::fit`], for up to `reach` times the memory.
-    pub fn fit_for(fleet: &'a Fleet, reach: f64, progress: &mut dyn FnMut()) -> Result<Self, PlacementError> {
+    /// Fits the model to the fleet's hit rate, for up to `reach` times its memory. Calls `progress` once per step.
+    pub(crate) fn fit(
+        fleet: &'a Fleet,
+        reach: f64,
+        progress: &mut dyn FnMut(),
+    ) -> Result<Self, PlacementError> {
         let mut with = |steepness: f64, reach: f64| {
             progress();
             Self::new(fleet, steepness, reach)
@@ -272,13 +271,13 @@ impl<'a> Model<'a> {
 
     /// Returns the measured hit rate of the unchanged fleet minus its simulated hit rate.
     #[must_use]
-    pub fn missing(&self) -> f64 {
+    pub(crate) fn missing(&self) -> f64 {
         self.missing
     }
 
     /// The smallest multiple of the fleet's memory that the model can simulate.
     #[must_use]
-    pub fn least_memory(&self) -> f64 {
+    pub(crate) fn least_memory(&self) -> f64 {
         STORE_BYTES_MIN / (total(&self.fleet.members) * self.stream.kept)
     }
 
@@ -398,7 +397,7 @@ impl<'a> Model<'a> {
     }
 
     /// Predicts the steady-state hit rate of a fleet with these members.
-    pub fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
+    pub(crate) fn level(&self, members: &[Member]) -> Result<f64, PlacementError> {
         self.level_with(members, self.fleet.traffic.replicas)
     }
 
@@ -438,7 +437,7 @@ impl<'a> Model<'a> {
     /// Returns a `Guess` if the hit rate with `memory` times the fleet's memory depends on key reuse times
     /// that are longer than the recording.
     #[must_use]
-    pub fn guess(&self, memory: f64) -> Option<Guess> {
+    pub(crate) fn guess(&self, memory: f64) -> Option<Guess> {
         let traffic = &self.fleet.traffic;
         let gaps = &self.footprint.all;
         let today = self.footprint.retention(self.fleet.items);
@@ -460,7 +459,7 @@ impl<'a> Model<'a> {
     /// The hit rate of such keys depends on which of them a server happens to hold, so it cannot be
     /// simulated.
     #[must_use]
-    pub fn tight_loop(&self, memory: f64) -> Option<Loop> {
+    pub(crate) fn tight_loop(&self, memory: f64) -> Option<Loop> {
         let traffic = &self.fleet.traffic;
         let loops = self.footprint.all.peaks().map(|(gap, share)| Loop {
             share,
@@ -473,7 +472,7 @@ impl<'a> Model<'a> {
     }
 
     /// Predicts the hit rate right after a change and in the long run.
-    pub fn forecast(&self, change: &Change) -> Result<Forecast, PlacementError> {
+    pub(crate) fn forecast(&self, change: &Change) -> Result<Forecast, PlacementError> {
         Ok(Forecast {
             windows: self.windows(change)?,
             for_good: match change {
@@ -485,7 +484,7 @@ impl<'a> Model<'a> {
 
     /// Predicts the hit rate in successive windows after a change, by simulating the same requests with and
     /// without the change.
-    pub fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
+    pub(crate) fn windows(&self, change: &Change) -> Result<Vec<Window>, PlacementError> {
         let fleet = self.fleet;
         let sample = Sample::of(fleet.kept(fleet.members.len(), NODE_BYTES) / fleet.traffic.share.keys);
         let mut begin = self.age(1.0, sample);

@@ -47,7 +47,7 @@ struct Ends {
 /// A model of memcached's segmented LRU for one server. Item weights may be in any unit, and times are in
 /// seconds.
 #[derive(Debug)]
-pub struct SegmentedLru {
+pub(crate) struct SegmentedLru {
     capacity: u64,
     places: AHashMap<u64, u32>,
     items: Vec<Item>,
@@ -56,7 +56,7 @@ pub struct SegmentedLru {
 }
 
 impl SegmentedLru {
-    pub fn new(capacity: u64) -> Self {
+    pub(crate) fn new(capacity: u64) -> Self {
         Self {
             capacity,
             places: AHashMap::new(),
@@ -70,12 +70,12 @@ impl SegmentedLru {
         }
     }
 
-    pub fn set_capacity(&mut self, capacity: u64) {
+    pub(crate) fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;
     }
 
     /// Reads a key and returns whether it was a hit.
-    pub fn get(&mut self, key: u64, now: f64) -> bool {
+    pub(crate) fn get(&mut self, key: u64, now: f64) -> bool {
         let Some(&place) = self.places.get(&key) else {
             return false;
         };
@@ -103,7 +103,7 @@ impl SegmentedLru {
         (item.expires > now).then_some(item.fetched)
     }
 
-    pub fn set(&mut self, key: u64, weight: u32, expires: f64, now: f64) {
+    pub(crate) fn set(&mut self, key: u64, weight: u32, expires: f64, now: f64) {
         self.delete(key);
         while self.weight() + u64::from(weight) > self.capacity {
             let oldest = [Queue::Cold, Queue::Hot, Queue::Warm]
@@ -136,7 +136,7 @@ impl SegmentedLru {
         self.juggle(now);
     }
 
-    pub fn delete(&mut self, key: u64) {
+    pub(crate) fn delete(&mut self, key: u64) {
         if let Some(&place) = self.places.get(&key) {
             self.remove(place);
         }

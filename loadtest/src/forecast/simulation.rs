@@ -16,7 +16,7 @@ const PLACES: u64 = 1 << 13;
 
 /// A server of the fleet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Member {
+pub(crate) struct Member {
     /// The server name that clients hash.
     pub name: String,
     pub capacity: Capacity,

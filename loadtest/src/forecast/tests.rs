@@ -122,7 +122,7 @@ fn what_a_fleet_loses_with_a_server_is_foreseen() {
         let mut real = Real::new(1_000.0, &mut keys);
         let fleet = real.recorded(40_000, 40_000, recorded);
         real.members.pop();
-        let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+        let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
         let forecast = model.forecast(&Change::Members(real.members.clone())).unwrap();
         let at_first = real.run(10_000, |_, _, _, _| {});
         real.run(20_000, |_, _, _, _| {});
@@ -146,7 +146,7 @@ fn simulated_cache_nodes_hit_as_often_as_the_recorded_ones() {
     });
     let mut keys = zipf(25_000, 0.9);
     let fleet = Real::of(nodes.collect(), &mut keys).recorded(50_000, 30_000, 4);
-    let missing = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap().missing();
+    let missing = Model::fit(&fleet, 1.0, &mut || {}).unwrap().missing();
     assert!(missing.abs() < 0.008, "{missing}");
 }
 
@@ -154,7 +154,7 @@ fn simulated_cache_nodes_hit_as_often_as_the_recorded_ones() {
 fn copying_saves_the_misses_of_keys_that_move() {
     let mut keys = zipf(20_000, 0.95);
     let fleet = Real::new(1_000.0, &mut keys).recorded(40_000, 20_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     let at_first = |change| model.windows(&change).unwrap()[0].hit_rate - fleet.hit_rate;
     let [left, copied] =
         [Change::Members, Change::Copied].map(|change| at_first(change(members(5, 1_000.0))));
@@ -165,7 +165,7 @@ fn copying_saves_the_misses_of_keys_that_move() {
 fn a_figure_that_depends_on_longer_gaps_than_were_recorded_is_a_guess() {
     let mut keys = zipf(50_000, 0.8);
     let fleet = Real::new(1_000.0, &mut keys).recorded(30_000, 10_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     assert!(model.guess(0.25).is_none() && model.guess(4.0).is_some());
 }
 
@@ -177,7 +177,7 @@ fn a_loop_that_does_not_quite_fit_is_noticed() {
         _ => popular(get),
     };
     let fleet = Real::new(1_000.0, &mut keys).recorded(20_000, 40_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     let found = model.tight_loop(0.75).expect("3,400 keys for 3,000 places");
     assert!(
         (found.share - 0.25).abs() < 0.03 && (found.memory - 0.85).abs() < 0.1,
@@ -188,7 +188,7 @@ fn a_loop_that_does_not_quite_fit_is_noticed() {
     let mut random = stream(3, "real", 0);
     let mut even = |_| random.random_range(0..3_600);
     let fleet = Real::new(1_000.0, &mut even).recorded(20_000, 40_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     assert_eq!(model.tight_loop(0.75), None);
 }
 
@@ -197,7 +197,7 @@ fn keys_that_are_used_exactly_twice_stay_so_in_later_rounds() {
     // Every second get is of a new key, and the others are of the key that was new 3,001 gets before.
     let mut keys = |get: u64| (get + 10_000 - get % 2 * 3_001) / 2;
     let fleet = Real::new(1_000.0, &mut keys).recorded(20_000, 20_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     let stream = model.stream_of(model.stream.sample, 4.0);
     let mut uses = vec![0; stream.identities as usize];
     for step in stream.rounds.iter().flatten() {
@@ -211,7 +211,7 @@ fn keys_that_are_used_exactly_twice_stay_so_in_later_rounds() {
 fn a_fleet_that_is_still_learning_does_not_gain_hits_from_less_memory() {
     let mut keys = zipf(40_000, 0.9);
     let fleet = Real::new(1_500.0, &mut keys).recorded(20_000, 12_000, 4);
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     let smaller = model.level(&members(4, 1_275.0)).unwrap();
     assert!(smaller < fleet.hit_rate, "{smaller} and {}", fleet.hit_rate);
 }

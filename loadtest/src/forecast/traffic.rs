@@ -23,7 +23,7 @@ const FILLED_MIN: f64 = 0.05;
 
 /// The fractions of a fleet's keys and gets that a recording holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Share {
+pub(crate) struct Share {
     pub keys: f64,
     pub gets: f64,
 }
@@ -82,7 +82,7 @@ fn odds(requests: impl Iterator<Item = u32>) -> [f64; COUNTS] {
 
 /// The requests that a fleet receives.
 #[derive(Debug, Clone)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     /// Fraction of the requests that are sets. `deletes` is the fraction of deletes, and the rest are gets.
     pub sets: f64,
     pub deletes: f64,
@@ -102,20 +102,10 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Summarizes a trace, or returns `None` if it is too short. `kept` is the fraction of keys recorded.
+    /// Summarizes a trace, or returns `None` if it is too short. `seen` says whether each request hit, and may be empty.
     /// `deletes` is the share of logged gets that were deletes, which old servers log alike.
     #[must_use]
-    pub fn of(trace: &Trace, deletes: f64, kept: f64) -> Option<Self> {
-        let share = Share {
-            keys: kept,
-            gets: kept,
-        };
-        Self::seen(trace, &[], deletes, share)
-    }
-
-    /// Like [`Traffic::of`], but also uses whether each recorded request hit or missed. `seen` may be empty.
-    #[must_use]
-    pub fn seen(trace: &Trace, seen: &[Seen], deletes: f64, share: Share) -> Option<Self> {
+    pub(crate) fn seen(trace: &Trace, seen: &[Seen], deletes: f64, share: Share) -> Option<Self> {
         let rows = &trace.rows;
         let request = |(at, row): (usize, &Row)| Request {
             key: row.key,
@@ -150,7 +140,7 @@ impl Traffic {
 
     /// Gets per second to the whole fleet.
     #[must_use]
-    pub fn gets_per_second(&self) -> f64 {
+    pub(crate) fn gets_per_second(&self) -> f64 {
         self.rate * (1.0 - self.sets - self.deletes)
     }
 
@@ -164,13 +154,13 @@ impl Traffic {
 
     /// Whether clients store items of memcached's smallest chunk size.
     #[must_use]
-    pub fn has_tiny_items(&self) -> bool {
+    pub(crate) fn has_tiny_items(&self) -> bool {
         self.chunk_sizes().contains(&chunk(0))
     }
 
     /// The chunk sizes in which memcached stores the clients' items, in bytes.
     #[must_use]
-    pub fn chunk_sizes(&self) -> BTreeSet<u32> {
+    pub(crate) fn chunk_sizes(&self) -> BTreeSet<u32> {
         let is_stored =
             |request: &&Request| request.op != Op::Delete && self.keys[request.key as usize].is_filled;
         let stored = self.requests.iter().filter(is_stored);

@@ -34,7 +34,7 @@ const ANSWERED_MIN: u64 = 100;
 
 /// Up to 1,000 consecutive gets of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Stretch {
+pub(crate) struct Stretch {
     pub first_get: u64,
     pub gets: u64,
     pub hits: u64,
@@ -51,7 +51,7 @@ pub struct Stretch {
 impl Stretch {
     /// These gets in a run without changes. This is exact only if no item was evicted or expired.
     #[must_use]
-    pub fn without_changes(&self) -> Self {
+    pub(crate) fn without_changes(&self) -> Self {
         Self {
             hits: self.hits + self.of_changes,
             backend_reads: self.backend_reads.saturating_sub(self.of_changes),
@@ -108,13 +108,11 @@ pub(crate) enum Lasting {
     Nothing,
     Loss,
     Gain,
-    /// The causes are not known.
-    Either,
 }
 
 /// The gets of two runs with the same requests: one with the cluster changes and one without.
 #[derive(Debug)]
-pub struct Pair<'a> {
+pub(crate) struct Pair<'a> {
     with: &'a [Stretch],
     without: &'a [Stretch],
     /// The simulation's error: how much higher the hit rate of the run without changes is even before the
@@ -124,7 +122,7 @@ pub struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     #[must_use]
-    pub fn new(with: &'a [Stretch], without: &'a [Stretch], first_change: u64) -> Self {
+    pub(crate) fn new(with: &'a [Stretch], without: &'a [Stretch], first_change: u64) -> Self {
         let mut pair = Self::between(with, without);
         let before = first_change.saturating_sub(BEFORE_GETS)..first_change;
         if sum(without, &before, |stretch| stretch.by_chance) > 0.0 {
@@ -264,11 +262,6 @@ impl<'a> Pair<'a> {
 
     /// Sets an event's extra reads and lost hits in `after` by comparing the two runs over `gets`, which
     /// begin at `at_seconds`.
-    pub fn judge(&self, gets: Range<u64>, at_seconds: f64, after: &mut After) {
-        self.judge_cost(gets, at_seconds, Lasting::Either, after);
-    }
-
-    /// Like [`Pair::judge`], for a caller that knows what can last.
     pub(crate) fn judge_cost(&self, gets: Range<u64>, at_seconds: f64, can_last: Lasting, after: &mut After) {
         let (start, end) = self.common(&gets);
         let third = end.saturating_sub(start) / 3;
@@ -285,7 +278,6 @@ impl<'a> Pair<'a> {
             Lasting::Nothing => false,
             Lasting::Loss => loses,
             Lasting::Gain => gains,
-            Lasting::Either => gains || loses,
         };
         let lasting_loss = if is_lasting { rate.max(0.0) } else { 0.0 };
         // After each group of gets, compute the hits lost so far, not counting a permanent drop in hit rate.
@@ -338,7 +330,7 @@ impl<'a> Pair<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{After, Effect, Pair, Recovery, Stretch};
+    use super::{After, Effect, Lasting, Pair, Recovery, Stretch};
 
     /// Builds a test run from the number of misses in each 1,000 gets. All misses count as evictions.
     fn run(misses: impl IntoIterator<Item = u64>) -> Vec<Stretch> {
@@ -397,7 +389,8 @@ mod tests {
         ] {
             let with = run(misses);
             let mut after = After::default();
-            Pair::new(&with, &without, 3_000).judge(3_000..u64::MAX, 3.0, &mut after);
+            let can_last = if lost < 0 { Lasting::Gain } else { Lasting::Loss };
+            Pair::new(&with, &without, 3_000).judge_cost(3_000..u64::MAX, 3.0, can_last, &mut after);
             let effect: Effect = after.effect.unwrap();
             assert_eq!(
                 (
@@ -450,7 +443,7 @@ mod tests {
         for stretch in &mut with[3..] {
             (stretch.hits, stretch.failed, stretch.backend_reads) = (400, 500, 100);
         }
-        Pair::new(&with, &without, 3_000).judge(3_000..u64::MAX, 3.0, &mut after);
+        Pair::new(&with, &without, 3_000).judge_cost(3_000..u64::MAX, 3.0, Lasting::Loss, &mut after);
         let effect = after.effect.unwrap();
         assert_eq!(
             (effect.lost, effect.lasting, after.extra_reads),

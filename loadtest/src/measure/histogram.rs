@@ -11,7 +11,7 @@ const DIGITS: u8 = 3;
 
 /// A latency histogram from 1 µs to 60 s, with three significant digits.
 #[derive(Debug, Clone)]
-pub struct Micros(Histogram<u64>);
+pub(crate) struct Micros(Histogram<u64>);
 
 impl Default for Micros {
     fn default() -> Self {
@@ -22,27 +22,27 @@ impl Default for Micros {
 
 impl Micros {
     /// Counts one latency in nanoseconds, rounded to the nearest µs but at least 1.
-    pub fn record(&mut self, nanos: u64) {
+    pub(crate) fn record(&mut self, nanos: u64) {
         self.0
             .saturating_record((nanos.saturating_add(500) / 1000).max(1));
     }
 
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         // Adding cannot fail, because both histograms have the same bounds.
         self.0.add(&other.0).expect("both have the same bounds");
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0.reset();
     }
 
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
 
     #[must_use]
-    pub fn quantile(&self, quantile: f64) -> u64 {
+    pub(crate) fn quantile(&self, quantile: f64) -> u64 {
         if self.0.is_empty() {
             0
         } else {
@@ -51,12 +51,12 @@ impl Micros {
     }
 
     #[must_use]
-    pub fn max(&self) -> u64 {
+    pub(crate) fn max(&self) -> u64 {
         self.0.max()
     }
 
     #[must_use]
-    pub fn percentiles(&self) -> Percentiles {
+    pub(crate) fn percentiles(&self) -> Percentiles {
         Percentiles {
             count: self.count(),
             mean_us: self.0.mean(),
@@ -71,7 +71,7 @@ impl Micros {
 
 /// The response time, service time and lag histograms.
 #[derive(Debug, Clone, Default)]
-pub struct Latencies {
+pub(crate) struct Latencies {
     pub response: Micros,
     pub service: Micros,
     pub lag: Micros,
@@ -80,13 +80,13 @@ pub struct Latencies {
 impl Latencies {
     /// Records one request from its scheduled start, send time and reply time, all in nanoseconds on the same
     /// clock.
-    pub fn record(&mut self, intended: u64, sent: u64, done: u64) {
+    pub(crate) fn record(&mut self, intended: u64, sent: u64, done: u64) {
         self.response.record(done.saturating_sub(intended));
         self.service.record(done.saturating_sub(sent));
         self.lag.record(sent.saturating_sub(intended));
     }
 
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.response.add(&other.response);
         self.service.add(&other.service);
         self.lag.add(&other.lag);

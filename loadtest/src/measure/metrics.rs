@@ -9,7 +9,7 @@ use crate::number;
 
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
+pub(crate) enum Unit {
     Count,
     /// A fraction from 0 to 1, shown as a percentage.
     Share,
@@ -23,7 +23,7 @@ pub enum Unit {
 impl Unit {
     /// Formats a value of this unit for display.
     #[must_use]
-    pub fn text(self, value: f64) -> String {
+    pub(crate) fn text(self, value: f64) -> String {
         match self {
             _ if value.is_infinite() => "not reached".to_owned(),
             Self::Count if value < 0.0 => format!("−{}", self.text(-value)),
@@ -39,7 +39,7 @@ impl Unit {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Better {
+pub(crate) enum Better {
     Higher,
     Lower,
     Neither,
@@ -65,7 +65,7 @@ pub(crate) enum Scaling {
 }
 
 #[derive(Debug)]
-pub struct Metric {
+pub(crate) struct Metric {
     /// The metric's identifier in expressions and JSON, such as `first_1k`.
     pub name: &'static str,
     /// The metric's display title, such as "Hit rate in the first 1,000 requests after the change".
@@ -90,7 +90,7 @@ impl PartialEq for Metric {
 
 /// The data that a metric is computed from: the whole run or one phase, either measured or predicted.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub(crate) struct View<'a> {
     pub outcome: &'a Outcome,
     pub figures: &'a Figures,
     pub span: &'a Span,
@@ -102,7 +102,7 @@ impl<'a> View<'a> {
     /// Selects a phase, or the whole run if `phase` is empty. Returns `None` if the phase or the requested
     /// prediction does not exist. A simulated run serves as its own prediction.
     #[must_use]
-    pub fn of(outcome: &'a Outcome, phase: &str, predicted: bool) -> Option<Self> {
+    pub(crate) fn of(outcome: &'a Outcome, phase: &str, predicted: bool) -> Option<Self> {
         let figures = if predicted && !outcome.simulated {
             outcome.predicted.as_ref()?
         } else {
@@ -137,7 +137,7 @@ impl<'a> View<'a> {
 impl<'a> View<'a> {
     /// A view of a single event.
     #[must_use]
-    pub fn of_event(outcome: &'a Outcome, event: &'a EventSummary) -> Self {
+    pub(crate) fn of_event(outcome: &'a Outcome, event: &'a EventSummary) -> Self {
         Self {
             outcome,
             figures: &outcome.measured,
@@ -151,7 +151,7 @@ impl Metric {
     /// Returns the metric's display title. An old metric uses the title of the replacement that its
     /// description names.
     #[must_use]
-    pub fn title(&self) -> &'static str {
+    pub(crate) fn title(&self) -> &'static str {
         let successor = || find(self.help.trim_matches('`')).map_or(self.help, |metric| metric.title);
         if self.title.is_empty() {
             successor()
@@ -161,7 +161,7 @@ impl Metric {
     }
 
     #[must_use]
-    pub fn value(&self, view: &View<'_>) -> Option<f64> {
+    pub(crate) fn value(&self, view: &View<'_>) -> Option<f64> {
         let is_simulated = view.outcome.simulated || !std::ptr::eq(view.figures, &view.outcome.measured);
         if is_simulated && self.needs_real_servers() {
             return None;
@@ -171,7 +171,7 @@ impl Metric {
 
     /// Whether the metric depends on the speed of the servers, which a simulation does not know.
     #[must_use]
-    pub fn needs_real_servers(&self) -> bool {
+    pub(crate) fn needs_real_servers(&self) -> bool {
         (self.of_time && self.unit == Seconds) || matches!(self.name, "capacity" | "lag.p99")
     }
 
@@ -207,7 +207,7 @@ impl Metric {
 }
 
 #[must_use]
-pub const fn metric(
+pub(crate) const fn metric(
     name: &'static str,
     title: &'static str,
     unit: Unit,
@@ -228,7 +228,7 @@ pub const fn metric(
 }
 
 #[must_use]
-pub fn find(name: &str) -> Option<&'static Metric> {
+pub(crate) fn find(name: &str) -> Option<&'static Metric> {
     METRICS.iter().find(|metric| metric.name == name)
 }
 
@@ -244,7 +244,7 @@ fn micros(value: u64) -> Option<f64> {
 use Better::{Higher, Lower};
 use Unit::{Count, Factor, Flag, Seconds, Share};
 
-pub static METRICS: &[Metric] = &[
+pub(crate) static METRICS: &[Metric] = &[
     metric("hit_rate", "Hit rate", Share, "Hits divided by reads. A read that fails or times out is no hit", |v| {
         v.span.totals.hit_rate()
     })

@@ -6,7 +6,7 @@ use super::outcome::MissCounts;
 
 /// The node where a key was stored, and the cluster's count of data losses at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Home {
+pub(crate) struct Home {
     pub node: u16,
     pub losses: u16,
 }
@@ -14,14 +14,14 @@ pub struct Home {
 /// A key's current node and the sequence number of its last data loss. In a replicated pool, this is the last
 /// loss that left no copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Owner {
+pub(crate) struct Owner {
     pub node: u16,
     pub last_loss: u16,
 }
 
 /// The facts about a key's last store that are needed to classify a miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastStore {
+pub(crate) struct LastStore {
     pub home: Home,
     /// Whether a client has deleted the key since it was stored.
     pub deleted: bool,
@@ -31,7 +31,7 @@ pub struct LastStore {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     Compulsory,
     Invalidated,
     Expired,
@@ -42,7 +42,7 @@ pub enum Reason {
 
 /// Determines why a get sent to `owner` missed. `now` is in seconds since the start of the run.
 #[must_use]
-pub fn classify(last: Option<LastStore>, owner: Owner, now: u32) -> Reason {
+pub(crate) fn classify(last: Option<LastStore>, owner: Owner, now: u32) -> Reason {
     match miss_reason::classify(evidence(last, owner, now)) {
         Shared::Compulsory => Reason::Compulsory,
         Shared::Invalidated => Reason::Invalidated,
@@ -67,7 +67,7 @@ pub(crate) fn evidence(last: Option<LastStore>, owner: Owner, now: u32) -> Evide
 }
 
 impl MissCounts {
-    pub fn count(&mut self, reason: Reason) {
+    pub(crate) fn count(&mut self, reason: Reason) {
         *match reason {
             Reason::Compulsory => &mut self.compulsory,
             Reason::Invalidated => &mut self.invalidated,

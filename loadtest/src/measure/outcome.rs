@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 /// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
 /// added.
-pub const SCHEMA_VERSION: u32 = 2;
+pub(crate) const SCHEMA_VERSION: u32 = 2;
 
 /// The complete results of one run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The [`SCHEMA_VERSION`] of the program that wrote this file.
     pub schema: u32,
     /// The scenario's name.
@@ -96,7 +96,7 @@ impl Outcome {
 /// The measured or predicted results of a run, from which metrics are computed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub(crate) struct Figures {
     pub run: Span,
     /// The results of each phase, in the order the phases ran.
     pub phases: Vec<Span>,
@@ -111,7 +111,7 @@ pub struct Figures {
 
 impl Figures {
     /// The phases of the kind `measure`. If there are none, all but the warm-up.
-    pub fn measured_phases(&self) -> impl Iterator<Item = &Span> {
+    pub(crate) fn measured_phases(&self) -> impl Iterator<Item = &Span> {
         let has_read = |phase: &&Span| phase.totals.gets > 0;
         let is_measured = |phase: &Span| phase.kind == "measure";
         let any = self.phases.iter().filter(has_read).any(is_measured);
@@ -141,7 +141,7 @@ impl Figures {
     /// The gets, hits, misses, failures and database reads of the measured phases, or of the whole run if it has only a
     /// warm-up.
     #[must_use]
-    pub fn measured_totals(&self) -> Totals {
+    pub(crate) fn measured_totals(&self) -> Totals {
         let sum = self
             .measured_phases()
             .map(|phase| phase.totals)
@@ -162,7 +162,7 @@ impl Figures {
 /// A piece of advice for the report, with the simulated database reads before and after following it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Remedy {
+pub(crate) struct Remedy {
     pub advice: String,
     /// Whether the database reads are those of the busiest second, rather than of all measured phases.
     pub is_of_peak: bool,
@@ -173,7 +173,7 @@ pub struct Remedy {
 /// Counters, hit rates and latencies for the whole run or for one phase.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Span {
+pub(crate) struct Span {
     pub name: String,
     /// The phase's kind: `warmup`, `baseline`, `measure`, `search` or `cooldown`. Empty for the whole run.
     pub kind: String,
@@ -199,7 +199,7 @@ pub struct Span {
 /// Summary of a latency histogram, in microseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Percentiles {
+pub(crate) struct Percentiles {
     pub count: u64,
     pub mean_us: f64,
     pub p50_us: u64,
@@ -212,7 +212,7 @@ pub struct Percentiles {
 /// Request counters. Each counts client-visible requests, unless its name says otherwise.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Number of scheduled requests, whether they were sent or dropped.
     pub offered: u64,
     /// Number of requests that got a reply other than an error.
@@ -250,7 +250,7 @@ pub struct Totals {
 impl Totals {
     /// Returns hits divided by hits, misses and failed gets. Returns `None` if no get has ended.
     #[must_use]
-    pub fn hit_rate(&self) -> Option<f64> {
+    pub(crate) fn hit_rate(&self) -> Option<f64> {
         ratio(self.hits, self.hits + self.misses + self.failed_gets())
     }
 
@@ -274,21 +274,21 @@ impl Totals {
 
     /// Errors, timeouts and dropped requests combined.
     #[must_use]
-    pub fn failed(&self) -> u64 {
+    pub(crate) fn failed(&self) -> u64 {
         self.errors + self.timeouts + self.dropped
     }
 }
 
 /// Returns `part / whole`, or `None` if `whole` is 0.
 #[must_use]
-pub fn ratio(part: u64, whole: u64) -> Option<f64> {
+pub(crate) fn ratio(part: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| part as f64 / whole as f64)
 }
 
 /// Miss counts by reason. Each miss is counted under at most one reason. The reason of the others is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MissCounts {
+pub(crate) struct MissCounts {
     /// Misses on keys that were never stored in this run.
     pub compulsory: u64,
     /// Misses on keys that a client had deleted.
@@ -306,7 +306,7 @@ pub struct MissCounts {
 impl MissCounts {
     /// The name and count of each miss reason.
     #[must_use]
-    pub fn named(&self) -> [(&'static str, u64); 6] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
         [
             ("compulsory", self.compulsory),
             ("invalidated", self.invalidated),
@@ -319,7 +319,7 @@ impl MissCounts {
 
     /// Returns the number of misses caused by cluster changes: remapped keys and cold nodes.
     #[must_use]
-    pub fn of_changes(&self) -> u64 {
+    pub(crate) fn of_changes(&self) -> u64 {
         self.remapped + self.node_cold
     }
 }
@@ -327,7 +327,7 @@ impl MissCounts {
 /// The measured effect of one scenario event on the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct EventSummary {
+pub(crate) struct EventSummary {
     /// The event's action name, such as `add_node` or `flush`.
     pub action: String,
     /// A human-readable label for the event, such as `add node node5`.
@@ -354,7 +354,7 @@ pub struct EventSummary {
 impl EventSummary {
     /// The number of hits that the event cost: its total loss, or its temporary loss if that is larger.
     #[must_use]
-    pub fn cost(&self) -> f64 {
+    pub(crate) fn cost(&self) -> f64 {
         let extra = self.after.extra_reads.or(self.after.excess_misses).unwrap_or(0.0);
         self.after
             .effect
@@ -380,7 +380,7 @@ pub(crate) fn is_change(action: &str) -> bool {
 /// An event's effect on hits until the next event, compared with the same requests in a run without changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Effect {
+pub(crate) struct Effect {
     /// The total number of hits that the event cost. Negative if hits were gained.
     pub lost: f64,
     /// The lost hits that did not read the database, for example because a router refused them. Negative if
@@ -395,7 +395,7 @@ pub struct Effect {
 /// How the hit rate developed between an event and the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct After {
+pub(crate) struct After {
     /// The lowest window hit rate before recovery, or before the end if there was none.
     pub minimum: Option<f64>,
     /// The most database reads per get in any window.
@@ -426,7 +426,7 @@ pub struct After {
 /// When the miss rate returned to its level before the event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
-pub enum Recovery {
+pub(crate) enum Recovery {
     /// Recovery cannot be determined, because there is no baseline or no data.
     #[default]
     Unknown,
@@ -440,7 +440,7 @@ pub enum Recovery {
 /// The measurements for one second of the run, or for one window of gets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Row {
+pub(crate) struct Row {
     /// The row's start time in seconds. `seconds` is its duration.
     pub t: f64,
     pub seconds: f64,
@@ -471,7 +471,7 @@ impl Row {
 
     /// The hit rate of the gets that were answered.
     #[must_use]
-    pub fn hit_rate(&self) -> Option<f64> {
+    pub(crate) fn hit_rate(&self) -> Option<f64> {
         ratio(self.hits, self.hits + self.misses)
     }
 }
@@ -479,7 +479,7 @@ impl Row {
 /// One second's sample of a node, taken from its `stats` and from `/proc`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeRow {
+pub(crate) struct NodeRow {
     pub t: f64,
     pub node: String,
     pub up: bool,
@@ -498,7 +498,7 @@ pub struct NodeRow {
 /// Whether the generator kept its schedule. If it did not, latencies are invalid but hit rates remain valid.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Generator {
+pub(crate) struct Generator {
     /// The reason why timing results are invalid, if they are.
     pub late: Option<String>,
     /// Whether the machine was too busy for the generator to send on time.
@@ -510,7 +510,7 @@ pub struct Generator {
 /// The result of one request rate tried in a capacity search.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Probe {
+pub(crate) struct Probe {
     pub rate: f64,
     /// Latency at the search's quantile. `lag_us` is the generator's lag at the same quantile.
     pub latency_us: u64,
@@ -521,7 +521,7 @@ pub struct Probe {
 /// The result of evaluating one threshold after the run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ThresholdResult {
+pub(crate) struct ThresholdResult {
     pub expr: String,
     /// A human-readable form of the expression, with metric titles instead of names.
     pub words: String,
@@ -533,7 +533,7 @@ pub struct ThresholdResult {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ThresholdEnd {
+pub(crate) enum ThresholdEnd {
     Held,
     #[default]
     Failed,

@@ -19,7 +19,7 @@ const LEVEL_WINDOWS_MIN: usize = 3;
 
 /// The hits and misses of one window. `gets` and `seconds` give the window's end, counted from the event.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Point {
+pub(crate) struct Point {
     pub hits: u64,
     pub misses: u64,
     pub gets: u64,
@@ -51,7 +51,7 @@ fn together(points: &[Point]) -> Point {
 /// Near the end of the series, fewer than `HOLD` recovered windows suffice. Recovery cannot happen before
 /// `felt_after_seconds`, because the hit rate may not have fallen yet.
 #[must_use]
-pub fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -> After {
+pub(crate) fn after(points: &[Point], baseline: Option<f64>, felt_after_seconds: f64) -> After {
     let end = &points[points.len() - points.len() / 3..];
     let level = is_steady(end);
     let baseline = match baseline {
@@ -125,7 +125,7 @@ const STOPPED: f64 = 0.85;
 /// Replaces the estimated number of extra database reads with the exact count, unless the estimate is higher.
 /// `caused` contains only the misses that server changes caused.
 #[must_use]
-pub fn with_caused(mut after: After, caused: &[Point]) -> After {
+pub(crate) fn with_caused(mut after: After, caused: &[Point]) -> After {
     let all = caused.iter().map(|point| point.misses).sum::<u64>() as f64;
     if all == 0.0 || after.extra_reads.is_some_and(|estimate| estimate > all) {
         return after;
@@ -155,7 +155,7 @@ const STEADY_DRIFT: f64 = 0.005;
 /// Returns the mean hit rate if it is steady: a fitted line drifts by at most half a point plus two standard
 /// errors. Returns `None` otherwise, or with fewer than three windows.
 #[must_use]
-pub fn is_steady(points: &[Point]) -> Option<f64> {
+pub(crate) fn is_steady(points: &[Point]) -> Option<f64> {
     let rates: Vec<f64> = points.iter().filter_map(Point::hit_rate).collect();
     if rates.len() < LEVEL_WINDOWS_MIN {
         return None;

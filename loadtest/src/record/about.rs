@@ -19,7 +19,7 @@ const ITEM_BYTES_MIN: f64 = 8.0;
 
 /// The state of one server, and its counters while it was observed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Server {
+pub(crate) struct Server {
     /// The server's name as clients use it for hashing keys to servers.
     pub name: String,
     pub is_cache_node: bool,
@@ -43,7 +43,7 @@ pub struct Server {
 
 /// The servers from which a recording was made, with their hash function and the fraction of keys recorded.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct About {
+pub(crate) struct About {
     /// All known servers, in the order of the clients' server list.
     pub servers: Vec<Server>,
     /// The hash that places the keys, if it is known.
@@ -119,12 +119,12 @@ fn fields(line: &str) -> HashMap<&str, String> {
 
 impl About {
     /// Sums a per-server statistic, selected by `of`, over all servers.
-    pub fn sum(&self, of: impl Fn(&Server) -> f64) -> f64 {
+    pub(crate) fn sum(&self, of: impl Fn(&Server) -> f64) -> f64 {
         self.servers.iter().map(of).sum()
     }
 
     /// Returns the fraction of a statistic's total, such as gets, that comes from the recorded servers.
-    pub fn recorded_share(&self, of: impl Fn(&Server) -> f64) -> f64 {
+    pub(crate) fn recorded_share(&self, of: impl Fn(&Server) -> f64) -> f64 {
         let recorded = self.servers.iter().filter(|server| server.is_recorded);
         recorded.map(&of).sum::<f64>() / self.sum(&of)
     }
@@ -147,7 +147,7 @@ impl About {
 
     /// Inserts the comment lines that describe the servers into the CSV text from [`trace`](super::trace()).
     #[must_use]
-    pub fn added_to(&self, trace: &str) -> String {
+    pub(crate) fn added_to(&self, trace: &str) -> String {
         let hash = self
             .hash
             .map_or_else(|| "unknown".to_owned(), |hash| hash.to_string());
@@ -164,7 +164,7 @@ impl About {
     ///
     /// # Errors
     /// Returns the number of a damaged line.
-    pub fn read(text: &str) -> Result<Option<Self>, usize> {
+    pub(crate) fn read(text: &str) -> Result<Option<Self>, usize> {
         let mut lines = (1_usize..).zip(text.lines()).skip(1);
         let Some(first) = lines
             .next()

@@ -12,7 +12,7 @@
 //! item_store
 //! ```
 
-pub mod about;
+pub(crate) mod about;
 pub(crate) mod file;
 mod own_work;
 pub(crate) mod replicas;
@@ -27,14 +27,14 @@ use self::replicas::{Replicas, Spread};
 use crate::workload::trace::{self, Op};
 
 /// The header line of a recording. It has two columns more than other traces, for [`Seen`].
-pub const HEADER: &str = "time_s,key,size,op,ttl,status,group\n";
+pub(crate) const HEADER: &str = "time_s,key,size,op,ttl,status,group\n";
 /// The most key prefixes that `record` counts separately, and the most that it names in the trace.
 const PREFIXES_MAX: usize = 1_000;
 const GROUPS_MAX: usize = 12;
 
 /// Whether a recorded request hit, missed, or missed and was then filled by a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub(crate) enum Found {
     Hit,
     /// A get missed, and a client then stored the key.
     Filled,
@@ -55,7 +55,7 @@ impl Found {
 
 /// The extra columns of a recorded trace row: whether the request hit, and its key's prefix group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     pub found: Found,
     /// The rank of the key's prefix in [`prefixes`], from 1. 0 stands for all other keys.
     pub group: u8,
@@ -64,7 +64,7 @@ pub struct Seen {
 impl Seen {
     /// Reads the last two columns of a row.
     #[must_use]
-    pub fn read(row: &str) -> Option<Self> {
+    pub(crate) fn read(row: &str) -> Option<Self> {
         let mut columns = row.rsplit(',');
         let group = columns.next()?;
         let status = columns.next()?;
@@ -77,7 +77,7 @@ impl Seen {
 
 /// The prefix of a key as text that is safe to print. It is empty if the key has none.
 #[must_use]
-pub fn prefix_of(key: &[u8]) -> String {
+pub(crate) fn prefix_of(key: &[u8]) -> String {
     key_prefix(key, b':').escape_ascii().to_string()
 }
 
@@ -87,7 +87,7 @@ const NAME_LEN: u32 = 16;
 /// Samples keys by their hash and gives them anonymous names for the trace. All servers of a recording use
 /// the same instance.
 #[derive(Debug, Clone)]
-pub struct Names {
+pub(crate) struct Names {
     /// Seeded per recording, so that keys cannot be recovered by hashing guesses.
     hash: ahash::RandomState,
     /// Keys whose hash is above this value are not recorded.
@@ -97,7 +97,7 @@ pub struct Names {
 impl Names {
     /// Records only this fraction of the keys, each with all of its requests.
     #[must_use]
-    pub fn keeping(share: f64) -> Self {
+    pub(crate) fn keeping(share: f64) -> Self {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -148,7 +148,7 @@ const SAMPLE_KEYS: usize = 200;
 
 /// The events recorded from one server.
 #[derive(Debug)]
-pub struct Recording {
+pub(crate) struct Recording {
     names: Names,
     /// The first keys that the server was asked for, not anonymized.
     pub sample: Vec<Vec<u8>>,
@@ -165,7 +165,7 @@ pub struct Recording {
 
 impl Recording {
     #[must_use]
-    pub fn new(names: Names) -> Self {
+    pub(crate) fn new(names: Names) -> Self {
         Self {
             names,
             sample: Vec::new(),
@@ -181,17 +181,17 @@ impl Recording {
 
     /// Returns the number of rows so far. The final trace may have slightly fewer.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// Processes one line of `watch` output. Lines without a key are ignored, and so is the routers' own work.
-    pub fn hear(&mut self, line: &str) {
+    pub(crate) fn hear(&mut self, line: &str) {
         let field = |name: &str| {
             line.split(' ')
                 .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
@@ -378,22 +378,6 @@ pub(crate) fn leave_out_replicas(recordings: &mut [Recording], is_whole: bool) -
     replicas
 }
 
-/// Returns the hit rates of the first and second half of the recordings, or `None` if a half has no gets.
-#[must_use]
-pub fn halves(recordings: &[Recording]) -> Option<[f64; 2]> {
-    let mut halves = [(0_u64, 0_u64); 2];
-    for recording in recordings {
-        let middle = recording.rows.len() / 2;
-        for (number, row) in recording.rows.iter().enumerate() {
-            let (hits, gets) = &mut halves[usize::from(number >= middle)];
-            *hits += u64::from(row.op == Some(Op::Get) && row.hit);
-            *gets += u64::from(row.op == Some(Op::Get));
-        }
-    }
-    let rate = |(hits, gets): (u64, u64)| (gets > 0).then(|| hits as f64 / gets as f64);
-    Some([rate(halves[0])?, rate(halves[1])?])
-}
-
 /// Decodes a percent-encoded key.
 fn unescaped(text: &str) -> Vec<u8> {
     percent_encoding::percent_decode_str(text).collect()
@@ -409,7 +393,7 @@ fn micros(ts: &str) -> Option<u64> {
 
 /// The prefixes with the most requests, in descending order.
 #[must_use]
-pub fn prefixes(recordings: &[Recording]) -> Vec<String> {
+pub(crate) fn prefixes(recordings: &[Recording]) -> Vec<String> {
     let mut counts: HashMap<&str, usize> = HashMap::new();
     for (prefix, count) in recordings.iter().flat_map(Recording::lookups_by_prefix) {
         *counts.entry(prefix).or_default() += count;
@@ -423,7 +407,7 @@ pub fn prefixes(recordings: &[Recording]) -> Vec<String> {
 /// Merges the recordings into a trace and returns it with its row count. An unfilled miss gets the size that
 /// its key had at another time, or else the median size.
 #[must_use]
-pub fn trace(recordings: &[Recording]) -> (String, u64) {
+pub(crate) fn trace(recordings: &[Recording]) -> (String, u64) {
     let mut sizes: Vec<u32> = recordings
         .iter()
         .flat_map(|recording| recording.keys.values().filter_map(|key| key.size))
@@ -476,7 +460,7 @@ pub fn trace(recordings: &[Recording]) -> (String, u64) {
 mod tests {
     use invalidation::internal::lease_of;
 
-    use super::{Names, Recording, Replicas, halves, leave_out_replicas, trace};
+    use super::{Names, Recording, Replicas, leave_out_replicas, trace};
 
     fn recorded(lines: &str) -> Recording {
         let mut recording = Recording::new(Names::keeping(1.0));
@@ -511,7 +495,6 @@ mod tests {
         let recording = recorded(FILLED);
         assert_eq!((recording.hits, recording.gets), (1, 2));
         assert_eq!(recording.sample, [b"user:1"]);
-        assert_eq!(halves(std::slice::from_ref(&recording)), Some([0.0, 1.0]));
         assert_eq!(
             rows(&[recording]),
             ["0.000,56,get,300,filled,1", "0.910,56,get,,hit,1"]

@@ -15,7 +15,7 @@ const SLUG_CHARS_MAX: usize = 60;
 const SAME_SECOND_MAX: u32 = 100;
 
 #[derive(Debug, thiserror::Error)]
-pub enum ArtefactError {
+pub(crate) enum ArtefactError {
     #[error("cannot create the directory {path}: {}", plain(.source))]
     Folder { path: PathBuf, source: io::Error },
     #[error("cannot write {path}: {}", plain(.source))]
@@ -40,7 +40,7 @@ fn plain(error: &io::Error) -> String {
 
 /// The directory that holds one run's output files.
 #[derive(Debug, Clone)]
-pub struct Artefacts {
+pub(crate) struct Artefacts {
     directory: PathBuf,
 }
 
@@ -49,7 +49,7 @@ impl Artefacts {
     ///
     /// # Errors
     /// The directory cannot be made or written to.
-    pub fn create(root: &Path, name: &str, scenario_toml: &str) -> Result<Self, ArtefactError> {
+    pub(crate) fn create(root: &Path, name: &str, scenario_toml: &str) -> Result<Self, ArtefactError> {
         let base = format!("{}-{}", slug(name), clock::utc_stamp(clock::unix_now().as_secs()));
         let refuse = |path: &Path, source| {
             Err(ArtefactError::Folder {
@@ -80,12 +80,12 @@ impl Artefacts {
     }
 
     #[must_use]
-    pub fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.directory
     }
 
     #[must_use]
-    pub fn report_html(&self) -> PathBuf {
+    pub(crate) fn report_html(&self) -> PathBuf {
         self.directory.join("report.html")
     }
 
@@ -108,7 +108,7 @@ impl Artefacts {
     ///
     /// # Errors
     /// The copy cannot be written.
-    pub fn copy(&self, name: &str, copy: &Path) -> Result<(), ArtefactError> {
+    pub(crate) fn copy(&self, name: &str, copy: &Path) -> Result<(), ArtefactError> {
         let directory = copy
             .parent()
             .filter(|directory| !directory.as_os_str().is_empty());
@@ -153,7 +153,7 @@ fn series(rows: &[Row]) -> String {
 ///
 /// # Errors
 /// Returns an error that names the path if the write fails.
-pub fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
     std::fs::write(path, text).map_err(|source| ArtefactError::Write {
         path: path.to_owned(),
         source,

@@ -17,7 +17,7 @@ use crate::measure::caveat::Caveat;
 use crate::measure::result::RunResult;
 
 use crate::measure::metrics::{Better, Metric, Unit, find};
-use crate::measure::outcome::{Outcome, ThresholdEnd};
+use crate::measure::outcome::ThresholdEnd;
 use crate::number::{count, three_digits, whole};
 use crate::quantity;
 use crate::text::lower_first as lower;
@@ -103,7 +103,7 @@ struct Figure {
 }
 
 #[derive(Debug)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     pub title: String,
     pub sentence: String,
     /// Custom advice that replaces the default recommendation of the better run.
@@ -161,7 +161,7 @@ impl Row {
 
 /// How a group of runs compares with the baseline in one metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     Better,
     Worse,
     /// The metric differs, but neither direction is better.
@@ -639,7 +639,7 @@ impl Comparison {
 
     /// Takes the verdict from longer simulations of the same groups, if it differs or the runs have none.
     pub(crate) fn correct_by(&mut self, groups: &[Runs], longer: &[Runs]) {
-        let other = Self::of_runs(longer);
+        let other = Self::of(longer);
         let best = |comparison: &Self| {
             let (_, mut best) = comparison.best()?;
             best.sort_unstable();
@@ -763,7 +763,7 @@ impl Comparison {
 
     /// Describes each metric whose name starts with `wanted` and in which a group is worse than the baseline.
     #[must_use]
-    pub fn worse(&self, wanted: &str) -> Vec<String> {
+    pub(crate) fn worse(&self, wanted: &str) -> Vec<String> {
         let worse = |group: usize| {
             let rows = self
                 .changes(group)
@@ -1029,7 +1029,7 @@ impl Comparison {
     /// Builds the comparison table, with each metric once and its difference from the baseline. Rows within
     /// the noise are collapsed, except for the main metrics.
     #[must_use]
-    pub fn table(&self) -> Table {
+    pub(crate) fn table(&self) -> Table {
         let mut phases: Vec<&str> = self.rows.iter().map(|row| row.phase.as_str()).collect();
         phases.dedup();
         // Omit phase rows that repeat the whole run's values. A single measured phase is nearly the whole

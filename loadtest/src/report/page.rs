@@ -203,7 +203,7 @@ pub(crate) fn of_example(
 
 /// The page for a run in progress. It polls [`json_so_far`] every second.
 #[must_use]
-pub fn live() -> String {
+pub(crate) fn live() -> String {
     PAGE.html(&None::<()>)
 }
 

@@ -5,13 +5,13 @@ use serde_json::{Map, Value, json};
 use crate::measure::outcome::{Outcome, SCHEMA_VERSION};
 
 /// The old `run.json` schema version that this module converts.
-pub const SCHEMA: u64 = 1;
+pub(crate) const SCHEMA: u64 = 1;
 
 /// Converts a run in the old [`SCHEMA`] to an `Outcome`.
 ///
 /// # Errors
 /// A field has the wrong type for that schema.
-pub fn read(old: &Value) -> Result<Outcome, serde_json::Error> {
+pub(crate) fn read(old: &Value) -> Result<Outcome, serde_json::Error> {
     let thresholds = each(&old["thresholds"], |threshold| {
         let end = if threshold["passed"] == true {
             "held"

@@ -16,13 +16,13 @@ const GAP: &str = "  ";
 const UNITS: [&str; 4] = ["%", "s", "ms", "points"];
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Table {
+pub(crate) struct Table {
     pub columns: Vec<String>,
     pub rows: Vec<Row>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Row {
+pub(crate) struct Row {
     /// The metric's identifier in expressions and JSON. The HTML page shows it in a tooltip.
     pub name: String,
     pub title: String,
@@ -33,7 +33,7 @@ pub struct Row {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Cell {
+pub(crate) struct Cell {
     pub text: String,
     /// A forecast or a difference, shown below or beside the cell's value.
     pub note: String,
@@ -42,7 +42,7 @@ pub struct Cell {
 }
 
 impl Cell {
-    pub fn new(text: impl Into<String>) -> Self {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
             ..Self::default()
@@ -52,7 +52,7 @@ impl Cell {
 
 impl Row {
     #[must_use]
-    pub fn of(metric: &Metric, cells: Vec<Cell>, is_quiet: bool) -> Self {
+    pub(crate) fn of(metric: &Metric, cells: Vec<Cell>, is_quiet: bool) -> Self {
         Self {
             name: metric.name.to_owned(),
             title: metric.title().to_owned(),
@@ -67,7 +67,7 @@ impl Table {
     /// Formats the table for a terminal of `width` characters, without the rows that are hidden by default.
     /// Columns that do not fit continue in another table below.
     #[must_use]
-    pub fn text(&self, width: usize) -> String {
+    pub(crate) fn text(&self, width: usize) -> String {
         let rows: Vec<&Row> = self.rows.iter().filter(|row| !row.is_quiet).collect();
         let below = || -> Vec<Column> {
             let columns = self.columns.iter().enumerate();

@@ -7,7 +7,7 @@ use crate::measure::outcome::{EventSummary, Outcome, Row, ratio};
 use crate::measure::result::RunResult;
 use crate::number::short_count;
 
-/// The most gets before the first event that the chart covers. [`points`] covers `AFTER` gets after it.
+/// The most gets before the first event that the chart covers. Without any window, it covers `AFTER` gets after it.
 const BEFORE: i64 = 40_000;
 const AFTER: i64 = 100_000;
 /// The chart's width in characters, excluding the axis labels.
@@ -22,16 +22,8 @@ const DOTS: (usize, usize) = (2, 4);
 
 /// Returns the number of hits lost to server changes.
 #[must_use]
-pub fn lost(outcome: &Outcome) -> u64 {
+pub(crate) fn lost(outcome: &Outcome) -> u64 {
     outcome.measured.run.totals.misses_by_reason.of_changes()
-}
-
-/// Returns one chart point per window: the gets since the first event, and the hit rate when only misses
-/// caused by server changes count.
-#[must_use]
-pub fn points(outcome: &Outcome) -> Vec<(i64, f64)> {
-    let points = line_of(outcome, |row| row.misses_by_reason.of_changes()).into_iter();
-    points.filter(|(at, _)| (-BEFORE..=AFTER).contains(at)).collect()
 }
 
 fn first_change(outcome: &Outcome) -> i64 {
@@ -40,11 +32,6 @@ fn first_change(outcome: &Outcome) -> i64 {
         .events
         .first()
         .map_or(0, |event| event.at_get.cast_signed())
-}
-
-/// The hit rate of each window, by the gets since the first event.
-fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
-    line_of(outcome, |row| row.misses + row.failed)
 }
 
 /// The same line with about two points for each character. The first window after the change stays as it is, because
@@ -65,11 +52,12 @@ fn smoothed(line: Vec<(i64, f64)>) -> Vec<(i64, f64)> {
     before.chunks(together).map(mean).chain(dip).chain(rest).collect()
 }
 
-fn line_of(outcome: &Outcome, misses: fn(&Row) -> u64) -> Vec<(i64, f64)> {
+/// The hit rate of each window, by the gets since the first event.
+fn line(outcome: &Outcome) -> Vec<(i64, f64)> {
     let gets = |row: &Row| row.hits + row.misses + row.failed;
     let point = |row: &Row| {
         let at = (row.first_get + gets(row) / 2).cast_signed() - first_change(outcome);
-        Some((at, ratio(row.hits, row.hits + misses(row))?))
+        Some((at, ratio(row.hits, gets(row))?))
     };
     // The hit rate of a short window is chance, and no figure of the report has it.
     let whole = outcome.windows.iter().map(gets).max().unwrap_or(0);
@@ -247,15 +235,6 @@ mod tests {
             windows: (0..250).map(window).collect(),
             ..Outcome::default()
         }
-    }
-
-    #[test]
-    fn the_points_have_only_what_the_change_cost() {
-        let points = points(&run(160));
-        let at = |at: i64| points.iter().find(|point| point.0 == at).map(|point| point.1);
-        assert_eq!(at(-500), Some(1.0), "keys never seen are no loss");
-        assert_eq!(at(500), Some(0.8));
-        assert_eq!(at(30_500), Some(1.0));
     }
 
     #[test]

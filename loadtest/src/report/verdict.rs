@@ -6,7 +6,7 @@ use crate::measure::outcome::{Outcome, ThresholdEnd, ThresholdResult};
 
 /// The overall result of a run. The variants are ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// A signal stopped the run, so the results cover only the load until then.
     Interrupted,
     /// One of the scenario's events failed to execute.
@@ -32,7 +32,7 @@ fn with_end(outcome: &Outcome, end: ThresholdEnd) -> impl Iterator<Item = &Thres
 
 impl Verdict {
     #[must_use]
-    pub fn of(outcome: &Outcome) -> Self {
+    pub(crate) fn of(outcome: &Outcome) -> Self {
         let totals = &outcome.measured.run.totals;
         // Blame failed requests on the test machine if it was too busy and most requests succeed in the
         // simulation.
@@ -53,7 +53,7 @@ impl Verdict {
 
     /// Returns the verdict as a status label for the HTML report.
     #[must_use]
-    pub fn state(self) -> &'static str {
+    pub(crate) fn state(self) -> &'static str {
         match self {
             Self::Interrupted => "Interrupted",
             Self::Broken => "Stopped by an error",
@@ -65,7 +65,7 @@ impl Verdict {
 
     /// Returns the verdict as a single word for the terminal, which scripts may match on.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Interrupted => "INTERRUPTED",
             Self::Broken => "ERROR",
@@ -76,7 +76,7 @@ impl Verdict {
     }
 
     #[must_use]
-    pub fn exit(self) -> Exit {
+    pub(crate) fn exit(self) -> Exit {
         match self {
             Self::Interrupted => Exit::Interrupted,
             Self::Broken => Exit::RunError,

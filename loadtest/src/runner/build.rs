@@ -36,7 +36,7 @@ const ATTACHED_ITEM_BYTES_MAX: u64 = 16 << 20;
 
 /// Data that is expensive to build and shared by all runs of a scenario.
 #[derive(Debug, Clone)]
-pub struct Prepared {
+pub(crate) struct Prepared {
     pub keys: Arc<KeySpace>,
     pub rows: Option<Arc<[Row]>>,
     pub popularity: Option<Popularity>,
@@ -72,7 +72,7 @@ const SIZED_KEYS: u32 = 20_000;
 
 /// Reads the scenario's trace, or generates its key space. A site that is too large to simulate gets a sample of its
 /// keys.
-pub fn prepare(scenario: &Scenario) -> Result<Prepared, RunError> {
+pub(crate) fn prepare(scenario: &Scenario) -> Result<Prepared, RunError> {
     prepare_for(scenario, Purpose::Simulation)
 }
 
@@ -347,7 +347,7 @@ impl Prepared {
 
     /// Creates a request source, positioned at the first request.
     #[must_use]
-    pub fn source(&self, scenario: &Scenario) -> Source {
+    pub(crate) fn source(&self, scenario: &Scenario) -> Source {
         let repeat = matches!(scenario.workload.popularity, Wanted::Trace { repeat: true, .. });
         match (&self.rows, &self.popularity) {
             (Some(rows), _) => Source::Replay {

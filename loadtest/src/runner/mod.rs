@@ -33,7 +33,7 @@ use futures_util::FutureExt as _;
 use tokio::sync::watch as tokio_watch;
 
 pub(crate) use self::build::prepare_for;
-pub use self::build::{Prepared, prepare};
+pub(crate) use self::build::{Prepared, prepare};
 pub(crate) use self::meter::Meter;
 use self::real::Real;
 pub(crate) use self::recording::memory_bytes as recorded_memory_bytes;
@@ -50,13 +50,12 @@ use crate::measure::effect::Stretch;
 use crate::measure::outcome::{Figures, Outcome, SCHEMA_VERSION};
 use crate::measure::recorder::Curves;
 use crate::measure::result::{Facts, RunResult};
-use crate::model::scale::Purpose;
 use crate::scenario::{Action, Mode, OnError, RouterSpec, Routers, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::trace::TraceError;
 
 /// Receives a run's progress. It is called on the load thread and must not block.
-pub trait Observer {
+pub(crate) trait Observer {
     fn progress(&self, progress: &Progress);
     /// Logs a notable step of the run, such as the start of a phase or an event.
     fn log(&self, elapsed: Duration, text: &str);
@@ -70,7 +69,7 @@ pub trait Observer {
 
 /// The current progress of a run.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Progress {
+pub(crate) struct Progress {
     pub elapsed: Duration,
     pub phase: String,
     /// The completed fraction of the run, from 0 to 1.
@@ -88,7 +87,7 @@ pub struct Progress {
 }
 
 /// A run's environment: its log directory, progress observer and interrupt signal.
-pub struct Stage {
+pub(crate) struct Stage {
     /// The directory for the logs of the cluster's processes.
     pub logs: PathBuf,
     pub observer: Box<dyn Observer>,
@@ -102,7 +101,7 @@ pub struct Stage {
 
 /// An error that prevents a run from producing results.
 #[derive(Debug, thiserror::Error)]
-pub enum RunError {
+pub(crate) enum RunError {
     /// The scenario's trace is invalid, which is a user error.
     #[error(transparent)]
     Trace(#[from] TraceError),

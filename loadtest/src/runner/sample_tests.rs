@@ -1,7 +1,7 @@
 //! Compares each metric of a sample with that of the whole site, for each kind of event and each setting of the
 //! database and of the clients.
 
-use super::{dry_run, prepare_for};
+use super::{prepare_for, simulate};
 use crate::measure::caveat::Caveat;
 use crate::measure::metrics::{METRICS, Metric, Scaling, Unit, View};
 use crate::measure::result::RunResult;

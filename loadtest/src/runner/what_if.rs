@@ -696,7 +696,9 @@ mod tests {
 
     #[test]
     fn reads_after_timeouts_are_extra_reads_of_a_warm_change() {
-        let mut run = roomy("", &[r#"at = "after+0s", do = "add_node""#]).measured;
+        let mut run = roomy("", &[r#"at = "after+0s", do = "add_node""#])
+            .outcome
+            .measured;
         run.events[0].at_get = 2_000;
         let stretch = |(number, failed): (u64, u64)| Stretch {
             first_get: number * 1_000,

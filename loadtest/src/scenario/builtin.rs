@@ -20,7 +20,7 @@ const UNLISTED: &[(&str, &str)] = &[
 
 /// Returns the TOML of a built-in scenario.
 #[must_use]
-pub fn text(name: &str) -> Option<&'static str> {
+pub(crate) fn text(name: &str) -> Option<&'static str> {
     let found = BUILTINS
         .iter()
         .chain(UNLISTED)
@@ -29,6 +29,6 @@ pub fn text(name: &str) -> Option<&'static str> {
 }
 
 #[must_use]
-pub fn names() -> Vec<&'static str> {
+pub(crate) fn names() -> Vec<&'static str> {
     BUILTINS.iter().map(|(name, _)| *name).collect()
 }

@@ -1,13 +1,13 @@
 //! The scenario model: cluster, workload, load, backing store, phases, events and thresholds. The types
 //! define the TOML format, and `checked` does the remaining validation. Uses no sockets, processes or clocks.
 
-pub mod builtin;
+pub(crate) mod builtin;
 mod checked;
 mod de;
 mod members;
 mod overrides;
 mod read;
-pub mod threshold;
+pub(crate) mod threshold;
 mod unused;
 mod warm_up;
 mod words;
@@ -18,12 +18,12 @@ use std::time::Duration;
 use cluster::HashKind;
 use serde::Deserialize;
 
-pub use self::overrides::Overrides;
-pub use self::read::{check_only, from_text, load};
+pub(crate) use self::overrides::Overrides;
+pub(crate) use self::read::{check_only, from_text, load};
 pub(crate) use self::words::TIME_MAX;
-pub use self::words::{Bucket, Bytes, Latency, Size, Time, TtlShare};
+pub(crate) use self::words::{Bucket, Bytes, Latency, Size, Time, TtlShare};
 use self::words::{between, count, one, parsed, share, ttl, yes};
-pub use crate::document::{Diagnostic, Origin, Source};
+pub(crate) use crate::document::{Diagnostic, Origin, Source};
 use crate::workload::arrival::Arrival;
 
 /// Maximum number of nodes. With more, a run would measure the machine's limits.
@@ -35,7 +35,7 @@ pub(crate) const UNSAMPLED_RATE_MAX: f64 = 1e6;
 
 /// A checked scenario: every name resolves, every number is in range, every event has a node to act on.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Scenario {
+pub(crate) struct Scenario {
     pub name: String,
     /// One sentence about what the run shows.
     pub description: String,
@@ -63,7 +63,7 @@ pub struct Scenario {
 
 /// A permission that a run needs.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Need {
+pub(crate) struct Need {
     /// The command-line flag that grants this permission.
     pub flag: &'static str,
     /// The action that requires this permission.
@@ -73,7 +73,7 @@ pub struct Need {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct ClusterSpec {
+pub(crate) struct ClusterSpec {
     pub mode: Mode,
     pub nodes: Nodes,
     /// In attach mode: running nodes that `add_node` may add to the pool, as `NAME=HOST:PORT`.
@@ -101,7 +101,7 @@ pub struct ClusterSpec {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Nodes and routers run as child processes on loopback, started and stopped by the run.
     #[default]
     Managed,
@@ -114,14 +114,14 @@ pub enum Mode {
 /// The cluster's nodes: either a number to start (named `node1`, `node2` and so on), or in attach mode a list
 /// of `NAME=HOST:PORT`.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Nodes {
+pub(crate) enum Nodes {
     Started(usize),
     Running(Vec<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct NodeSpec {
+pub(crate) struct NodeSpec {
     /// Memory limit of each node (`-m`).
     pub memory: Bytes,
     #[serde(deserialize_with = "count::<_, 1, 64>")]
@@ -134,7 +134,7 @@ pub struct NodeSpec {
 
 /// The routers. Each serves all nodes, and client connections are spread across them.
 #[derive(Debug, Clone, PartialEq)]
-pub enum RouterSpec {
+pub(crate) enum RouterSpec {
     Started(Routers),
     /// The `HOST:PORT` of a router that is already running.
     Running(String),
@@ -142,7 +142,7 @@ pub enum RouterSpec {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Routers {
+pub(crate) struct Routers {
     /// 0 stands for one on each node: the nodes are members of `hearth serve`.
     #[serde(deserialize_with = "count::<_, 1, 16>")]
     pub processes: u64,
@@ -156,7 +156,7 @@ pub struct Routers {
 /// What happens to the keys of a node that died (not removed on purpose).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OnNodeDown {
+pub(crate) enum OnNodeDown {
     /// The dead node's keys miss until it is back. The server list is unchanged.
     #[default]
     Miss,
@@ -170,7 +170,7 @@ pub enum OnNodeDown {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// Number of distinct keys. Ignored for a trace, which has its own keys.
     #[serde(deserialize_with = "count::<_, 1, KEYS_MAX>")]
     pub keys: u64,
@@ -194,7 +194,7 @@ pub struct Workload {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Popularity {
+pub(crate) enum Popularity {
     Uniform {},
     /// Key popularity follows an exact Zipf distribution with exponent `alpha`.
     Zipf {
@@ -230,7 +230,7 @@ pub enum Popularity {
 /// The fractions of requests that are gets, sets and deletes. They sum to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Mix {
+pub(crate) struct Mix {
     #[serde(default, deserialize_with = "share")]
     pub get: f64,
     #[serde(default, deserialize_with = "share")]
@@ -241,7 +241,7 @@ pub struct Mix {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Ttl {
+pub(crate) struct Ttl {
     #[serde(default)]
     pub base: Option<Time>,
     /// Alternative to `base`: several TTLs, each with its fraction of the stores, such as `60s:0.3`.
@@ -253,7 +253,7 @@ pub struct Ttl {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fill {
+pub(crate) enum Fill {
     /// On a miss, the client reads the backing store and stores the value in the cache.
     #[default]
     Lookaside,
@@ -266,7 +266,7 @@ pub enum Fill {
 /// What a client does when its get fails with an error or times out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OnError {
+pub(crate) enum OnError {
     /// The client reads the backing store instead, and does not cache the value.
     #[default]
     Backend,
@@ -276,7 +276,7 @@ pub enum OnError {
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Load {
+pub(crate) struct Load {
     pub mode: Loop,
     /// Open loop: requests per second.
     #[serde(deserialize_with = "between::<_, 1, 100_000_000>")]
@@ -299,7 +299,7 @@ pub struct Load {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Loop {
+pub(crate) enum Loop {
     /// Requests are sent on a schedule, regardless of replies. Latency is measured from the scheduled start.
     #[default]
     Open,
@@ -310,7 +310,7 @@ pub enum Loop {
 /// Settings of the simulated backing store (database) that clients read after a miss.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Backend {
+pub(crate) struct Backend {
     /// The backing store's maximum reads per second. 0 means unlimited.
     #[serde(deserialize_with = "between::<_, 0, 10_000_000>")]
     pub capacity: f64,
@@ -328,7 +328,7 @@ pub struct Backend {
 /// Settings of a search for the highest request rate that stays within a latency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Search {
+pub(crate) struct Search {
     /// The maximum latency at `quantile`.
     pub limit: Time,
     #[serde(default = "p99", deserialize_with = "share")]
@@ -341,7 +341,7 @@ pub struct Search {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Phase {
+pub(crate) struct Phase {
     pub name: String,
     pub kind: PhaseKind,
     pub length: Length,
@@ -349,7 +349,7 @@ pub struct Phase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PhaseKind {
+pub(crate) enum PhaseKind {
     /// A phase that only warms the cache before the measurements begin.
     Warmup,
     /// Provides the reference hit rate for the next event.
@@ -361,7 +361,7 @@ pub enum PhaseKind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Length {
+pub(crate) enum Length {
     Time(Duration),
     /// The phase ends after this many requests have been issued.
     Requests(u64),
@@ -373,7 +373,7 @@ pub enum Length {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Event {
+pub(crate) struct Event {
     /// Index of the phase whose start `offset` counts from; `None` is the start of the run.
     pub phase: Option<usize>,
     pub offset: Offset,
@@ -383,7 +383,7 @@ pub struct Event {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Offset {
+pub(crate) enum Offset {
     Time(Duration),
     /// The event fires once this many requests have been issued since its phase, or the run, began.
     Requests(u64),
@@ -393,7 +393,7 @@ pub enum Offset {
 /// `hottest`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Action {
+pub(crate) enum Action {
     /// Starts `count` nodes and puts them into the pool.
     AddNode {
         #[serde(default = "one", deserialize_with = "count::<_, 1, 64>")]
@@ -476,7 +476,7 @@ pub enum Action {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum NodeRef {
+pub(crate) enum NodeRef {
     Name(String),
     /// A random node, chosen reproducibly from the scenario's seed.
     Random,
@@ -487,7 +487,7 @@ pub enum NodeRef {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Threshold {
+pub(crate) struct Threshold {
     /// The threshold expression as the user wrote it, such as `resize.minimum >= 0.75 * steady.hit_rate`.
     pub expr: String,
     pub why: String,
@@ -594,7 +594,7 @@ impl Default for Backend {
 impl PhaseKind {
     /// The name used in scenario files.
     #[must_use]
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Warmup => "warmup",
             Self::Baseline => "baseline",
@@ -608,7 +608,7 @@ impl PhaseKind {
 impl Action {
     /// The name used in scenario files.
     #[must_use]
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::AddNode { .. } => "add_node",
             Self::RemoveNode { .. } => "remove_node",
@@ -630,7 +630,7 @@ impl Action {
 
     /// Whether the action affects the cluster, rather than only the generated load.
     #[must_use]
-    pub fn touches_cluster(&self) -> bool {
+    pub(crate) fn touches_cluster(&self) -> bool {
         !matches!(
             self,
             Self::Load { .. } | Self::Backend { .. } | Self::Popularity { .. } | Self::Mark { .. }
@@ -639,7 +639,7 @@ impl Action {
 
     /// Returns the node that this action targets, if it targets a single node.
     #[must_use]
-    pub const fn node(&self) -> Option<&NodeRef> {
+    pub(crate) const fn node(&self) -> Option<&NodeRef> {
         match self {
             Self::RemoveNode { node, .. }
             | Self::StopNode { node, .. }
@@ -654,20 +654,20 @@ impl Action {
 
 /// Returns the `NAME` part of `NAME=HOST:PORT`, or the whole text if it has no name.
 #[must_use]
-pub fn name_of(text: &str) -> &str {
+pub(crate) fn name_of(text: &str) -> &str {
     text.split_once('=').map_or(text, |(name, _)| name)
 }
 
 /// The name of the zone with this number, counted from 0.
 #[must_use]
-pub fn zone_name(number: usize) -> &'static str {
+pub(crate) fn zone_name(number: usize) -> &'static str {
     &"abcdefghijklmnopqrstuvwxyz"[number..=number]
 }
 
 impl ClusterSpec {
     /// Whether several nodes hold each key.
     #[must_use]
-    pub fn has_copies(&self) -> bool {
+    pub(crate) fn has_copies(&self) -> bool {
         self.replicated || self.copies > 1
     }
 
@@ -685,14 +685,14 @@ impl ClusterSpec {
     }
 
     /// The names of the zones.
-    pub fn zone_names(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn zone_names(&self) -> impl Iterator<Item = &'static str> {
         (0..usize::try_from(self.zones).unwrap_or(1)).map(zone_name)
     }
 
     /// Returns whether a dead node's keys are redirected (by failover or to a gutter) without changing the
     /// server list.
     #[must_use]
-    pub fn fails_over(&self) -> bool {
+    pub(crate) fn fails_over(&self) -> bool {
         matches!(self.on_node_down, OnNodeDown::Failover | OnNodeDown::Gutter)
     }
 }
@@ -701,7 +701,7 @@ impl Scenario {
     /// The key prefix that prevents collisions with real data. Used when the run writes to an attached
     /// cluster.
     #[must_use]
-    pub fn own_prefix(&self) -> Option<&'static str> {
+    pub(crate) fn own_prefix(&self) -> Option<&'static str> {
         let workload = &self.workload;
         // The trace has not been read yet, so assume that it writes.
         let writes = workload.fill != Fill::None
@@ -713,7 +713,7 @@ impl Scenario {
     /// Estimates the run's duration, excluding cluster startup and shutdown. Returns `None` if the duration
     /// depends on the cluster's speed or a trace's length.
     #[must_use]
-    pub fn planned_time(&self) -> Option<Duration> {
+    pub(crate) fn planned_time(&self) -> Option<Duration> {
         let rate = (self.load.mode == Loop::Open).then_some(self.load.rate);
         (0..self.phases.len()).try_fold(Duration::ZERO, |sum, number| {
             Some(

@@ -9,7 +9,7 @@ pub(super) type Result<T> = std::result::Result<T, Diagnostic>;
 
 /// Flags of every command that takes a scenario.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Overrides {
+pub(crate) struct Overrides {
     /// Change a setting of the scenario. Repeat it for several settings. Example: --set load.rate=5000
     #[arg(long = "set", value_name = "PATH=VALUE")]
     pub set: Vec<String>,

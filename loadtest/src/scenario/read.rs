@@ -16,12 +16,12 @@ const EXTENDS_MAX: usize = 8;
 const PRESETS: &str = include_str!("../../presets.toml");
 
 /// Reads, merges and validates a scenario for a real run. Fails if a required `--allow-…` flag is missing.
-pub fn load(name: &str, overrides: &Overrides) -> Result<Scenario> {
+pub(crate) fn load(name: &str, overrides: &Overrides) -> Result<Scenario> {
     permitted(check_only(name, overrides)?)
 }
 
 /// Like `load`, but lists missing permissions in `needs` instead of failing. Used for `check` and dry runs.
-pub fn check_only(name: &str, overrides: &Overrides) -> Result<Scenario> {
+pub(crate) fn check_only(name: &str, overrides: &Overrides) -> Result<Scenario> {
     let source = open(name)?;
     check(read_merged(&source, &directory_of(name), 0)?, overrides)
 }
@@ -42,7 +42,7 @@ fn permitted(scenario: Scenario) -> Result<Scenario> {
 }
 
 /// Loads and validates a scenario from a string. Error messages call it `name`.
-pub fn from_text(name: &str, text: &str, overrides: &Overrides) -> Result<Scenario> {
+pub(crate) fn from_text(name: &str, text: &str, overrides: &Overrides) -> Result<Scenario> {
     let root = read_merged(&source(name, text, true), Path::new(""), 0)?;
     permitted(check(root, overrides)?)
 }

@@ -17,30 +17,30 @@ pub(crate) const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// A duration, such as `"30s"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Time(pub Duration);
+pub(crate) struct Time(pub Duration);
 
 /// A memory size, such as `"64MiB"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bytes(pub u64);
+pub(crate) struct Bytes(pub u64);
 
 /// A distribution of sizes, in bytes.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Size(pub Distribution);
+pub(crate) struct Size(pub Distribution);
 
 /// A distribution of latencies, in seconds.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Latency(pub Distribution);
+pub(crate) struct Latency(pub Distribution);
 
 /// One entry of a TTL mix. `"60s:0.3"` means that 30 % of the stores get a TTL of 60 s.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct TtlShare {
+pub(crate) struct TtlShare {
     pub ttl: Duration,
     pub share: f64,
 }
 
 /// A histogram bucket. `"1000:0.7"` means that 1,000 keys share 70 % of the requests equally.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Bucket {
+pub(crate) struct Bucket {
     pub keys: u64,
     pub share: f64,
 }

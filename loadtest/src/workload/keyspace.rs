@@ -15,7 +15,7 @@ const UNREAD_KEY_LEN: usize = 16;
 
 /// The key strings and value lengths of the keys numbered `0..len`.
 #[derive(Debug, Clone)]
-pub struct KeySpace {
+pub(crate) struct KeySpace {
     /// The prefix of every key.
     prefix: Vec<u8>,
     texts: Texts,
@@ -34,7 +34,7 @@ impl KeySpace {
     /// Generates `keys` keys, with key and value lengths drawn from the distributions. A key is longer than
     /// drawn if its number does not fit.
     #[must_use]
-    pub fn numbered(keys: u32, key_size: &Distribution, value_size: &Distribution, seed: u64) -> Self {
+    pub(crate) fn numbered(keys: u32, key_size: &Distribution, value_size: &Distribution, seed: u64) -> Self {
         let mut random = stream(seed, "key sizes", 0);
         let lens = (0..keys)
             .map(|_| u8::try_from(draw_len(key_size, &mut random, 1, KEY_LEN_MAX)).expect("at most 250"))
@@ -86,7 +86,7 @@ impl KeySpace {
 
     /// Adds a prefix to all keys. Returns `None` if a key would exceed 250 bytes.
     #[must_use]
-    pub fn behind(mut self, prefix: &str) -> Option<Self> {
+    pub(crate) fn behind(mut self, prefix: &str) -> Option<Self> {
         if let Texts::Listed { ends, .. } = &self.texts {
             let starts = std::iter::once(&0).chain(ends);
             let longest = starts.zip(ends).map(|(start, end)| end - start).max();
@@ -99,23 +99,18 @@ impl KeySpace {
     }
 
     #[must_use]
-    pub fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         u32::try_from(self.value_lens.len()).expect("keys are counted in 32 bits")
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.value_lens.is_empty()
-    }
-
-    #[must_use]
-    pub fn value_len(&self, key: u32) -> u32 {
+    pub(crate) fn value_len(&self, key: u32) -> u32 {
         self.value_lens[key as usize]
     }
 
     /// Returns the key string for a key number. It is built in `scratch` if it is not stored as is.
     #[must_use]
-    pub fn text<'a>(&'a self, key: u32, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+    pub(crate) fn text<'a>(&'a self, key: u32, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         match &self.texts {
             Texts::Listed { bytes, ends } => {
                 let start = if key == 0 {
@@ -144,7 +139,7 @@ impl KeySpace {
 
     /// Returns the total size of all keys and their values, in bytes.
     #[must_use]
-    pub fn footprint_bytes(&self) -> u64 {
+    pub(crate) fn footprint_bytes(&self) -> u64 {
         let mut scratch = Vec::new();
         (0..self.len())
             .map(|key| self.text(key, &mut scratch).len() as u64 + u64::from(self.value_len(key)))
@@ -154,7 +149,7 @@ impl KeySpace {
 
 /// Appends a key made of `prefix` and `number`, zero-padded to `len` bytes. The key is longer if the number
 /// does not fit.
-pub fn write_key(out: &mut Vec<u8>, prefix: &[u8], number: u64, len: usize) {
+pub(crate) fn write_key(out: &mut Vec<u8>, prefix: &[u8], number: u64, len: usize) {
     let mut digits = itoa::Buffer::new();
     let digits = digits.format(number).as_bytes();
     out.extend_from_slice(prefix);

@@ -1,12 +1,12 @@
 //! Workload generation: keys, popularity, sizes, operations and arrival times. Everything derives from one
 //! seed, and nothing here uses sockets or clocks.
 
-pub mod arrival;
+pub(crate) mod arrival;
 pub(crate) mod fit;
-pub mod keyspace;
+pub(crate) mod keyspace;
 pub(crate) mod long_run;
-pub mod popularity;
-pub mod seed;
-pub mod sizes;
-pub mod trace;
-pub mod value;
+pub(crate) mod popularity;
+pub(crate) mod seed;
+pub(crate) mod sizes;
+pub(crate) mod trace;
+pub(crate) mod value;

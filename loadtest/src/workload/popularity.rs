@@ -14,7 +14,7 @@ use super::seed::{Random, mix};
 
 /// A change in which keys are popular, by rotating or reshuffling their popularity ranks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shift {
+pub(crate) enum Shift {
     /// Every key moves down by this many popularity ranks, and the least popular keys become the most popular.
     Rotate(u64),
     /// All keys get new, random popularity ranks.
@@ -23,7 +23,7 @@ pub enum Shift {
 
 /// A popularity distribution that draws key numbers from `0..keys`.
 #[derive(Debug, Clone)]
-pub struct Popularity {
+pub(crate) struct Popularity {
     keys: u64,
     ranks: Ranks,
     /// Without it, keys are numbered by their rank.
@@ -70,7 +70,7 @@ const BAND_RANKS: u64 = 50;
 impl Popularity {
     /// All keys are equally popular.
     #[must_use]
-    pub fn uniform(keys: u64, seed: u64) -> Self {
+    pub(crate) fn uniform(keys: u64, seed: u64) -> Self {
         Self {
             keys: keys.max(1),
             ranks: Ranks::Uniform,
@@ -83,7 +83,7 @@ impl Popularity {
     /// Creates a Zipf distribution, in which rank r (from 1) has the weight r^-alpha. Returns `None` if
     /// `alpha` is negative or NaN.
     #[must_use]
-    pub fn zipf(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
+    pub(crate) fn zipf(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
         let zipf = Zipf::new(keys.max(1) as f64, alpha).ok()?;
         Some(Self {
             keys: keys.max(1),
@@ -97,7 +97,7 @@ impl Popularity {
     /// Builds a histogram from pairs of key count and request share. Returns `None` if the shares do not have
     /// a positive, finite sum.
     #[must_use]
-    pub fn histogram(buckets: &[(u64, f64)], seed: u64) -> Option<Self> {
+    pub(crate) fn histogram(buckets: &[(u64, f64)], seed: u64) -> Option<Self> {
         let sum: f64 = buckets.iter().map(|(_, share)| share).sum();
         let keys: u64 = buckets.iter().map(|(keys, _)| keys).sum();
         if !(sum > 0.0 && sum.is_finite()) {
@@ -129,7 +129,7 @@ impl Popularity {
 
     /// Creates a Zipf distribution over recency, in which the most recently written key is the most popular.
     #[must_use]
-    pub fn latest(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
+    pub(crate) fn latest(keys: u64, alpha: f64, seed: u64) -> Option<Self> {
         Some(Self {
             recent: true,
             ..Self::zipf(keys, alpha, seed)?
@@ -138,7 +138,7 @@ impl Popularity {
 
     /// Draws the key for the next write. When ranking by recency, this is the oldest key, which then becomes
     /// the newest.
-    pub fn draw_written(&mut self, random: &mut Random) -> u64 {
+    pub(crate) fn draw_written(&mut self, random: &mut Random) -> u64 {
         if !self.recent {
             return self.draw(random);
         }
@@ -148,7 +148,7 @@ impl Popularity {
 
     /// Draws the key number for the next request.
     #[must_use]
-    pub fn draw(&self, random: &mut Random) -> u64 {
+    pub(crate) fn draw(&self, random: &mut Random) -> u64 {
         self.key_of_rank(self.draw_rank(random))
     }
 
@@ -170,8 +170,8 @@ impl Popularity {
     }
 
     /// Returns the relative request weight of a rank (0 is the most popular). The weights are not normalized.
-    #[must_use]
-    pub fn weight(&self, rank: u64) -> f64 {
+    #[cfg(test)]
+    fn weight(&self, rank: u64) -> f64 {
         match &self.ranks {
             Ranks::Uniform => 1.0,
             Ranks::Zipf { alpha, .. } => ((rank + 1) as f64).powf(-alpha),
@@ -245,13 +245,13 @@ impl Popularity {
     }
 
     #[must_use]
-    pub fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.keys
     }
 
     /// Returns the number of the key that has this popularity rank.
     #[must_use]
-    pub fn key_of_rank(&self, rank: u64) -> u64 {
+    pub(crate) fn key_of_rank(&self, rank: u64) -> u64 {
         let place = (rank + self.rotation) % self.keys;
         self.shuffle
             .as_ref()
@@ -259,7 +259,7 @@ impl Popularity {
     }
 
     /// Changes which keys are popular, by rotating or reshuffling the ranks.
-    pub fn shift(&mut self, shift: Shift) {
+    pub(crate) fn shift(&mut self, shift: Shift) {
         match shift {
             // The key that had rank `r` moves to rank `r + by`.
             Shift::Rotate(by) => self.rotation = (self.rotation + self.keys - by % self.keys) % self.keys,
@@ -286,7 +286,7 @@ fn whole(x: f64) -> u64 {
 /// A pseudo-random permutation of `0..n`. It applies a four-round Feistel network over the next even power of
 /// two, repeatedly until the result is in range (cycle walking).
 #[derive(Debug, Clone)]
-pub struct Permutation {
+pub(crate) struct Permutation {
     n: u64,
     half_bits: u32,
     keys: [u64; 4],
@@ -294,7 +294,7 @@ pub struct Permutation {
 
 impl Permutation {
     #[must_use]
-    pub fn new(n: u64, seed: u64) -> Self {
+    pub(crate) fn new(n: u64, seed: u64) -> Self {
         let n = n.max(1);
         let bits = 64 - (n - 1).leading_zeros();
         let keys = std::array::from_fn(|round| mix(seed ^ mix(round as u64 + 1)));
@@ -308,7 +308,7 @@ impl Permutation {
     /// Maps `x`, which must be below `n`, to its permuted value. It takes fewer than four steps on average,
     /// because the Feistel domain is at most four times `n`.
     #[must_use]
-    pub fn apply(&self, x: u64) -> u64 {
+    pub(crate) fn apply(&self, x: u64) -> u64 {
         let mut x = self.encrypt(x);
         while x >= self.n {
             x = self.encrypt(x);

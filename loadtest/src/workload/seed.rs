@@ -2,19 +2,19 @@
 //! instead of `rand`'s default, so that a seed gives the same keys in later releases.
 
 use rand::SeedableRng;
-pub use rand::rngs::Xoshiro256PlusPlus as Random;
+pub(crate) use rand::rngs::Xoshiro256PlusPlus as Random;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Derives an independent random stream from `seed`, `name` and `index`. Drawing from one stream does not
 /// affect another.
 #[must_use]
-pub fn stream(seed: u64, name: &str, index: u64) -> Random {
+pub(crate) fn stream(seed: u64, name: &str, index: u64) -> Random {
     Random::seed_from_u64(mix(xxh3_64_with_seed(name.as_bytes(), seed) ^ mix(index)))
 }
 
 /// Scrambles a 64-bit value with the splitmix64 finaliser, which is a bijection.
 #[must_use]
-pub fn mix(mut x: u64) -> u64 {
+pub(crate) fn mix(mut x: u64) -> u64 {
     x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

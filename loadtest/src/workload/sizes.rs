@@ -8,7 +8,7 @@ use super::seed::{Random, stream};
 
 /// A probability distribution. The caller defines the unit.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Distribution {
+pub(crate) enum Distribution {
     Fixed(f64),
     /// Uniform over `min..=max`.
     Uniform {
@@ -59,7 +59,7 @@ impl Distribution {
     ///
     /// # Errors
     /// Returns a message that lists the accepted forms.
-    pub fn parse(text: &str, amount: impl Fn(&str) -> Option<f64>) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, amount: impl Fn(&str) -> Option<f64>) -> Result<Self, String> {
         let (name, rest) = text.trim().split_once(':').unwrap_or(match text.trim() {
             "fb_value" => return Ok(Self::FbValue),
             "fb_key" => return Ok(FB_KEY),
@@ -116,7 +116,7 @@ impl Distribution {
 
 /// Draws one sample. It may be negative or huge, so callers must clamp it.
 #[must_use]
-pub fn draw(distribution: &Distribution, random: &mut Random) -> f64 {
+pub(crate) fn draw(distribution: &Distribution, random: &mut Random) -> f64 {
     match *distribution {
         Distribution::Fixed(x) => x,
         Distribution::Uniform { min, max } => min + (max - min) * random.random::<f64>(),
@@ -178,7 +178,7 @@ fn fb_value(random: &mut Random) -> f64 {
     clippy::cast_sign_loss,
     reason = "clamped to min..=max"
 )]
-pub fn draw_len(distribution: &Distribution, random: &mut Random, min: u32, max: u32) -> u32 {
+pub(crate) fn draw_len(distribution: &Distribution, random: &mut Random, min: u32, max: u32) -> u32 {
     if let Distribution::Uniform { min: low, max: high } = *distribution {
         let low = low.max(0.0).round() as u32;
         let high = high.max(0.0).round() as u32;

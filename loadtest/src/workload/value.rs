@@ -16,7 +16,7 @@ use bytes::{BufMut, BytesMut};
 use super::seed::mix;
 
 /// Length of a value's header in bytes. Shorter values have no header.
-pub const HEADER_LEN: usize = 32;
+pub(crate) const HEADER_LEN: usize = 32;
 const MAGIC: u32 = 0x6874_7248;
 const CRC_AT: usize = 8;
 /// Size of the block of pseudo-random bytes from which values take their filler.
@@ -24,7 +24,7 @@ const FILLER_LEN: usize = 1 << 16;
 
 /// The reason why a value failed verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Mismatch {
+pub(crate) enum Mismatch {
     #[error("flags belong to another key")]
     KeyTag,
     #[error("value belongs to key number {found}")]
@@ -39,7 +39,7 @@ pub enum Mismatch {
 
 /// Generates and verifies values. Each thread has its own.
 #[derive(Debug)]
-pub struct Codec {
+pub(crate) struct Codec {
     filler: Box<[u8]>,
     /// Whether values that have a header are stored with client flags of 0.
     plain: bool,
@@ -53,7 +53,7 @@ impl Default for Codec {
 
 impl Codec {
     #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let filler = (0..FILLER_LEN as u64 / 8)
             .flat_map(|word| mix(word).to_le_bytes())
             .collect();
@@ -63,7 +63,7 @@ impl Codec {
     /// A codec for benchmarks. Values with a header get flags 0, like most real values and those of other
     /// load generators.
     #[must_use]
-    pub fn plain() -> Self {
+    pub(crate) fn plain() -> Self {
         Self {
             plain: true,
             ..Self::new()
@@ -72,7 +72,7 @@ impl Codec {
 
     /// Returns the client flags to store with a value of `len` bytes.
     #[must_use]
-    pub fn flags(&self, key: u64, version: u32, len: usize) -> u32 {
+    pub(crate) fn flags(&self, key: u64, version: u32, len: usize) -> u32 {
         if self.plain && len >= HEADER_LEN {
             return 0;
         }
@@ -80,7 +80,7 @@ impl Codec {
     }
 
     /// Appends a verifiable value of `len` bytes for this key and version.
-    pub fn write(&self, out: &mut BytesMut, key: u64, version: u32, written_at: u64, len: usize) {
+    pub(crate) fn write(&self, out: &mut BytesMut, key: u64, version: u32, written_at: u64, len: usize) {
         if len < HEADER_LEN {
             out.extend_from_slice(self.short(key, version, len));
             return;
@@ -105,7 +105,7 @@ impl Codec {
 
     /// Verifies a value read for `key` and returns its version. The version must not exceed `latest`, the
     /// newest one ever sent for the key.
-    pub fn check(&self, key: u64, latest: u32, flags: u32, data: &[u8]) -> Result<u32, Mismatch> {
+    pub(crate) fn check(&self, key: u64, latest: u32, flags: u32, data: &[u8]) -> Result<u32, Mismatch> {
         let Some((header, _)) = data.split_at_checked(HEADER_LEN) else {
             return self.check_short(key, latest, flags, data);
         };

@@ -31,7 +31,7 @@ const ROUNDS_MIN: usize = 13;
 
 /// The arguments of `loadtest bench`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// Server to measure, with the ids of its processes. Repeat it to compare others with the first. Example: --target
     /// memcached=127.0.0.1:11211,4711
     #[arg(long, value_name = "NAME=HOST:PORT[,PID]…", value_parser = target)]
@@ -219,7 +219,7 @@ impl BenchArgs {
 
 /// Runs the benchmark.
 #[must_use]
-pub fn main(args: &BenchArgs) -> Exit {
+pub(crate) fn main(args: &BenchArgs) -> Exit {
     let refuse = |error: &dyn std::fmt::Display, exit| {
         eprintln!("{} bench: {error}", program::name());
         exit

@@ -139,7 +139,7 @@ pub(super) fn answer(
     let count = fleet.members.len() as f64;
     let growth = memory(&members) / memory(&fleet.members);
     let progress = progress("computing", 12);
-    let model = Model::fit_for(fleet, growth.max(2.0 * (count + 1.0) / count), &mut || {
+    let model = Model::fit(fleet, growth.max(2.0 * (count + 1.0) / count), &mut || {
         progress.inc(1)
     })?;
     words::check_match(&evidence.about, fleet, &model).inspect_err(|_| progress.finish_and_clear())?;
@@ -371,7 +371,7 @@ fn unknown_hash(fleet: &Fleet, planned: &Planned) -> Result<String, PlacementErr
         hash: "modulo".parse::<HashKind>().expect("a known hash"),
         ..fleet.clone()
     };
-    let first = Model::fit_for(&modulo, 1.0, &mut || {})?.windows(&planned.change(fleet))?[0];
+    let first = Model::fit(&modulo, 1.0, &mut || {})?.windows(&planned.change(fleet))?[0];
     Ok(format!(
         "It is not known how your clients place keys. The figures are for consistent hashing. With modulo hashing, the \
          database gets {} at first. Give --servers in the order of your clients, as NAME=HOST:PORT if they have \

@@ -111,7 +111,7 @@ impl Layouts {
         let asked = planned.map(asked);
         let progress = progress("computing", 16);
         let reach = asked.map_or(2.0, |(_, factor)| factor.max(2.0));
-        let model = Model::fit_for(fleet, reach, &mut || progress.inc(1))?;
+        let model = Model::fit(fleet, reach, &mut || progress.inc(1))?;
         words::check_match(&evidence.about, fleet, &model).inspect_err(|_| progress.finish_and_clear())?;
         let layouts = Change::ALL.into_iter().filter_map(|change| {
             let layout = change.layout(machines, replicas)?;

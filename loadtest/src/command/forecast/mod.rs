@@ -28,7 +28,7 @@ use crate::scenario::name_of;
 /// The arguments of `loadtest forecast`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("change"))]
-pub struct ForecastArgs {
+pub(crate) struct ForecastArgs {
     /// Watch these servers instead of asking a cluster: all of them, in the order of your clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     pub servers: Vec<String>,
@@ -116,18 +116,6 @@ fn times(text: &str) -> Result<f64, String> {
     factor
         .filter(|factor| (0.1..=10.0).contains(factor))
         .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())
-}
-
-/// Observes the servers, computes the forecast and prints it.
-#[must_use]
-pub fn main(args: &ForecastArgs) -> Exit {
-    ForecastCommand {
-        args: args.clone(),
-        database: None,
-        json: false,
-        running: RunningArgs::default(),
-    }
-    .main()
 }
 
 fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {

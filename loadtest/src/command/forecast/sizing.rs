@@ -68,7 +68,7 @@ pub(super) fn answer(
     let sizing = Sizing {
         evidence,
         fleet,
-        model: Model::fit_for(fleet, WITH_FLASH, &mut || progress.inc(1))?,
+        model: Model::fit(fleet, WITH_FLASH, &mut || progress.inc(1))?,
         memory: fleet.members.iter().map(|member| member.capacity.amount()).sum(),
     };
     words::check_match(&evidence.about, fleet, &sizing.model).inspect_err(|_| progress.finish_and_clear())?;

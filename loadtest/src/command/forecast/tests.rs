@@ -122,7 +122,7 @@ fn the_warning_about_extrapolated_figures_names_the_time_that_the_largest_memory
         server.evictions = 500.0;
     }
     let fleet = evidence.fleet().unwrap();
-    let model = Model::fit_for(&fleet, 4.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 4.0, &mut || {}).unwrap();
     let warning = words::guessed(&fleet, &model, [2.0, 4.0], "These are").unwrap();
     let longest = crate::number::seconds(model.guess(4.0).unwrap().retention_seconds);
     assert!(
@@ -277,7 +277,7 @@ fn the_dip_of_items_that_expire_within_seconds_is_forecast() {
     halved.retain(|key, _| mix(*key).is_multiple_of(2));
     let [unchanged, changed] = [expiries, halved].map(|mut items| hits(&run(&mut items, 60_000..61_000)));
     let fleet = evidence.fleet().unwrap();
-    let model = Model::fit_for(&fleet, 1.0, &mut || {}).unwrap();
+    let model = Model::fit(&fleet, 1.0, &mut || {}).unwrap();
     let first = model.windows(&Change::Restart(0)).unwrap()[0];
     let lost = (fleet.hit_rate - first.hit_rate) * 1_000.0;
     let really = unchanged - changed;

@@ -21,7 +21,7 @@ use probe::{NodeSeen, Seen};
 
 /// The arguments of `loadtest topology`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct TopologyArgs {
+pub(crate) struct TopologyArgs {
     /// Address of the router for clients. Example: --router 127.0.0.1:11211
     #[arg(long, value_name = "HOST:PORT")]
     pub router: String,
@@ -49,7 +49,7 @@ pub struct TopologyArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Expect {
+pub(crate) enum Expect {
     /// Each key is on one server
     Sharded,
     /// Each key is on all servers
@@ -66,7 +66,7 @@ pub(super) struct Target {
 
 /// Probes the cluster, classifies its topology and prints the result.
 #[must_use]
-pub fn main(args: &TopologyArgs) -> Exit {
+pub(crate) fn main(args: &TopologyArgs) -> Exit {
     let (router, nodes, placement) = match resolve(args) {
         Ok(resolved) => resolved,
         Err(problem) => {

@@ -12,7 +12,7 @@ use crate::workload::arrival::Nanos;
 
 /// All connections of a load generator, by index.
 #[derive(Debug)]
-pub struct Connections<T> {
+pub(crate) struct Connections<T> {
     pub(super) lines: Vec<Line<T>>,
     pub(super) dirty: Vec<usize>,
     pub(super) rejected: Vec<(usize, T)>,
@@ -43,7 +43,7 @@ pub(super) enum Command {
 
 /// The destination of a load generator's requests: real connections or a simulated cluster. Each request has a
 /// ticket, a caller-defined value that is returned with its reply.
-pub trait Lines<T> {
+pub(crate) trait Lines<T> {
     fn get(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
     /// Gets a key. On a miss, the first client receives a lease to fill it, valid for `lease` seconds.
     fn get_or_lease(&mut self, line: usize, key: &[u8], lease: u32, ticket: T, now: Nanos);
@@ -57,7 +57,7 @@ pub trait Lines<T> {
 impl<T: Copy> Connections<T> {
     /// Returns whether this connection is established.
     #[must_use]
-    pub fn is_up(&self, line: usize) -> bool {
+    pub(crate) fn is_up(&self, line: usize) -> bool {
         self.lines[line].up
     }
 

@@ -23,9 +23,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use self::connections::{Command, Line};
-pub use self::connections::{Connections, Lines};
+pub(crate) use self::connections::{Connections, Lines};
 use self::line::keep_connected;
-pub use self::requests::Item;
+pub(crate) use self::requests::Item;
 use self::requests::Requests;
 use super::timer::Alarm;
 use crate::access::Endpoint;
@@ -42,14 +42,14 @@ const REJECTED_PAUSE: Nanos = 1_000_000;
 
 /// The time and connection of a reply.
 #[derive(Debug, Clone, Copy)]
-pub struct At {
+pub(crate) struct At {
     pub now: Nanos,
     pub line: usize,
 }
 
 /// The reason why a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The server replied with `ERROR`, `CLIENT_ERROR` or `SERVER_ERROR`.
     Refused,
     /// The request timed out. The server may still execute it.
@@ -61,7 +61,7 @@ pub enum Failure {
 }
 
 /// The logic of a load generator: handles replies and decides what to send. It uses no sockets or clocks.
-pub trait Core {
+pub(crate) trait Core {
     type Ticket: Copy + 'static;
 
     fn value(&mut self, at: At, ticket: Self::Ticket, flags: u32, data: &[u8]);
@@ -87,7 +87,7 @@ pub trait Core {
 }
 
 /// Runs a load generator (`Core`) over real sockets. Dropping it closes all connections.
-pub struct IoDriver<C: Core> {
+pub(crate) struct IoDriver<C: Core> {
     inner: Rc<Inner<C>>,
     tasks: RefCell<JoinSet<()>>,
 }
@@ -112,7 +112,7 @@ struct State<C: Core> {
 /// The error returned when the load generator cannot connect to a server or router.
 #[derive(Debug, thiserror::Error)]
 #[error("connect to {address} failed")]
-pub struct ConnectError {
+pub(crate) struct ConnectError {
     pub address: SocketAddr,
     pub source: io::Error,
 }
@@ -120,7 +120,7 @@ pub struct ConnectError {
 impl<C: Core + 'static> IoDriver<C> {
     /// Creates the I/O driver for a load generator, without connections. Must be called inside a `LocalSet`.
     /// Times count from `epoch`, and a request fails after `timeout`.
-    pub fn new(core: C, epoch: Instant, timeout: Duration) -> io::Result<Self> {
+    pub(crate) fn new(core: C, epoch: Instant, timeout: Duration) -> io::Result<Self> {
         let inner = Rc::new(Inner {
             epoch,
             timeout: nanos(timeout).max(1),
@@ -148,12 +148,12 @@ impl<C: Core + 'static> IoDriver<C> {
 
     /// Opens `connections` connections to `address` and returns their indices. They connect and reconnect in
     /// the background.
-    pub fn add_target(&self, address: SocketAddr, connections: usize) -> Range<usize> {
+    pub(crate) fn add_target(&self, address: SocketAddr, connections: usize) -> Range<usize> {
         self.add_endpoint(&address.into(), connections)
     }
 
     /// Like `add_target`, for a server that may need TLS or a login.
-    pub fn add_endpoint(&self, endpoint: &Endpoint, connections: usize) -> Range<usize> {
+    pub(crate) fn add_endpoint(&self, endpoint: &Endpoint, connections: usize) -> Range<usize> {
         let mut state = self.inner.state.borrow_mut();
         let first = state.connections.lines.len();
         for line in first..first + connections {
@@ -178,7 +178,7 @@ impl<C: Core + 'static> IoDriver<C> {
     }
 
     /// Closes these connections permanently. Their pending requests fail.
-    pub fn remove_target(&self, lines: Range<usize>) {
+    pub(crate) fn remove_target(&self, lines: Range<usize>) {
         let mut state = self.inner.state.borrow_mut();
         for line in &mut state.connections.lines[lines] {
             line.command = Command::End;
@@ -187,7 +187,7 @@ impl<C: Core + 'static> IoDriver<C> {
     }
 
     /// Waits until all connections in `lines` are established, or fails after `timeout`.
-    pub async fn connected(&self, lines: Range<usize>, timeout: Duration) -> Result<(), ConnectError> {
+    pub(crate) async fn connected(&self, lines: Range<usize>, timeout: Duration) -> Result<(), ConnectError> {
         let deadline = clock::now() + timeout;
         loop {
             let notified = self.inner.connected.notified();
@@ -216,13 +216,13 @@ impl<C: Core + 'static> IoDriver<C> {
     }
 
     /// Returns the nanoseconds since the start time `epoch`.
-    pub fn now(&self) -> Nanos {
+    pub(crate) fn now(&self) -> Nanos {
         self.inner.now()
     }
 
     /// Applies `change` to the load generator, then sends any resulting requests. `change` must not call
     /// methods of this `IoDriver`.
-    pub fn with<R>(&self, change: impl FnOnce(&mut C, Nanos) -> R) -> R {
+    pub(crate) fn with<R>(&self, change: impl FnOnce(&mut C, Nanos) -> R) -> R {
         let now = self.inner.now();
         let mut state = self.inner.state.borrow_mut();
         let result = change(&mut state.core, now);
@@ -231,12 +231,12 @@ impl<C: Core + 'static> IoDriver<C> {
     }
 
     /// Borrows the load generator.
-    pub fn core(&self) -> Ref<'_, C> {
+    pub(crate) fn core(&self) -> Ref<'_, C> {
         Ref::map(self.inner.state.borrow(), |state| &state.core)
     }
 
     /// Waits until the load generator signals that the caller must act, for example because it has finished.
-    pub async fn attention(&self) {
+    pub(crate) async fn attention(&self) {
         loop {
             let notified = self.inner.attention.notified();
             if self.inner.state.borrow().core.wants_attention() {
@@ -244,14 +244,6 @@ impl<C: Core + 'static> IoDriver<C> {
             }
             notified.await;
         }
-    }
-
-    /// Closes all connections and returns the load generator. Returns `None` if the shared state is still
-    /// referenced, which cannot happen once the tasks have ended.
-    pub async fn finish(self) -> Option<C> {
-        let Self { inner, tasks } = self;
-        tasks.into_inner().shutdown().await;
-        Rc::into_inner(inner).map(|inner| inner.state.into_inner().core)
     }
 }
 
@@ -329,7 +321,7 @@ async fn run_alarm<C: Core>(inner: Rc<Inner<C>>) {
 
 /// Converts a duration to nanoseconds, saturating at about 584 years.
 #[must_use]
-pub fn nanos(duration: Duration) -> Nanos {
+pub(crate) fn nanos(duration: Duration) -> Nanos {
     Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)
 }
 

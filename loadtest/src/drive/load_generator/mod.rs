@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use client::ReplyKind;
 use rand::RngExt;
 
-pub use self::tally::Tally;
+pub(crate) use self::tally::Tally;
 use super::io_driver::{At, Core, Failure, Item, Lines};
 use crate::workload::arrival::{Nanos, Schedule};
 use crate::workload::keyspace::write_key;
@@ -21,7 +21,7 @@ use crate::workload::value::{Codec, Mismatch};
 
 /// The benchmark workload, which is the same for every target.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub key_prefix: Vec<u8>,
     /// Key length in bytes, including the prefix and zero padding. A key is longer if its number does not
     /// fit.
@@ -39,7 +39,7 @@ pub struct Plan {
 
 /// The generator's current job.
 #[derive(Debug)]
-pub enum Task {
+pub(crate) enum Task {
     Idle,
     /// Stores each key in this thread's share of the key range once.
     Fill {
@@ -60,7 +60,7 @@ pub enum Task {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     key: u64,
     intended: Nanos,
     sent: Nanos,
@@ -77,7 +77,7 @@ enum Op {
 }
 
 /// The benchmark load generator of one thread.
-pub struct LoadGenerator {
+pub(crate) struct LoadGenerator {
     plan: Plan,
     random: Random,
     codec: Codec,
@@ -98,7 +98,7 @@ pub struct LoadGenerator {
 
 impl LoadGenerator {
     #[must_use]
-    pub fn new(plan: Plan, random: Random, versions: Vec<Arc<[AtomicU32]>>) -> Self {
+    pub(crate) fn new(plan: Plan, random: Random, versions: Vec<Arc<[AtomicU32]>>) -> Self {
         Self {
             plan,
             random,
@@ -117,7 +117,7 @@ impl LoadGenerator {
     }
 
     /// Starts a task on a target's connections and resets the counters. Call only when idle.
-    pub fn start(&mut self, target: usize, lines: Range<usize>, task: Task) {
+    pub(crate) fn start(&mut self, target: usize, lines: Range<usize>, task: Task) {
         if self.open.len() < lines.end {
             self.open.resize(lines.end, 0);
         }
@@ -339,6 +339,6 @@ impl Core for LoadGenerator {
 
 /// Derives a separate random seed for each thread from the common seed.
 #[must_use]
-pub fn thread_seed(seed: u64, thread: u64) -> u64 {
+pub(crate) fn thread_seed(seed: u64, thread: u64) -> u64 {
     mix(seed ^ mix(thread))
 }

@@ -4,7 +4,7 @@ use crate::measure::histogram::Latencies;
 
 /// Counters and latencies for one target.
 #[derive(Debug, Clone, Default)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// Number of requests that got a reply. A multiget counts as one.
     pub requests: u64,
     /// Number of keys requested by gets. `hits` counts those that were found.
@@ -23,7 +23,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.gets += other.gets;
         self.hits += other.hits;

@@ -17,7 +17,7 @@ use crate::workload::sizes::Distribution;
 
 impl Lookaside {
     /// Starts the load, the schedule and the measurement windows at `now`.
-    pub fn start(&mut self, pace: Pace, now: Nanos) {
+    pub(crate) fn start(&mut self, pace: Pace, now: Nanos) {
         self.pace = pace;
         self.preload = None;
         self.recorder.start(now);
@@ -38,13 +38,13 @@ impl Lookaside {
 
     /// Lets times to live follow the clock of the trace. `ttl_factor` is the expected duration of the replay,
     /// divided by that of the trace. With `None`, they follow the clock of the servers.
-    pub fn expect_pace(&mut self, ttl_factor: Option<f64>) {
+    pub(crate) fn expect_pace(&mut self, ttl_factor: Option<f64>) {
         self.trace_time = ttl_factor.map(TraceTime::new);
     }
 
     /// The factor by which the speed of the replay is expected to change times to live.
     #[must_use]
-    pub fn ttl_factor(&self) -> f64 {
+    pub(crate) fn ttl_factor(&self) -> f64 {
         self.trace_time.as_ref().map_or(1.0, |time| time.factor)
     }
 
@@ -118,54 +118,54 @@ impl Lookaside {
     }
 
     /// Stops issuing new requests.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.running = false;
         self.mark = u64::MAX;
     }
 
     /// Sets the request count at which the load generator notifies the run. See [`Lookaside::at_mark`].
-    pub fn set_mark(&mut self, issued: u64) {
+    pub(crate) fn set_mark(&mut self, issued: u64) {
         self.mark = issued;
     }
 
     /// Returns whether the request count given to `set_mark` has been reached and, in a closed loop, all
     /// requests have finished.
     #[must_use]
-    pub fn at_mark(&self) -> bool {
+    pub(crate) fn at_mark(&self) -> bool {
         self.issued >= self.mark && (self.is_open_loop() || self.open == 0)
     }
 
     #[must_use]
-    pub fn issued(&self) -> u64 {
+    pub(crate) fn issued(&self) -> u64 {
         self.issued
     }
 
     /// Returns the number of unfinished requests.
     #[must_use]
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.open
     }
 
     /// Whether nothing is in flight and the client has stopped or run out of requests.
     #[must_use]
-    pub fn idle(&self) -> bool {
+    pub(crate) fn idle(&self) -> bool {
         self.open == 0 && (!self.running || self.source.is_empty())
     }
 
     #[must_use]
-    pub fn is_open_loop(&self) -> bool {
+    pub(crate) fn is_open_loop(&self) -> bool {
         matches!(self.pace, Pace::Open { .. })
     }
 
     /// Changes the request rate. Has no effect in a closed loop.
-    pub fn set_rate(&mut self, rate: f64, now: Nanos) {
+    pub(crate) fn set_rate(&mut self, rate: f64, now: Nanos) {
         if let Pace::Open { schedule, .. } = &mut self.pace {
             schedule.set_rate(rate, now);
         }
     }
 
     #[must_use]
-    pub fn rate(&self) -> Option<f64> {
+    pub(crate) fn rate(&self) -> Option<f64> {
         match &self.pace {
             Pace::Open { schedule, .. } => Some(schedule.rate()),
             Pace::Closed { .. } => None,
@@ -173,12 +173,12 @@ impl Lookaside {
     }
 
     /// Changes which keys are popular.
-    pub fn shift_popularity(&mut self, shift: Shift) {
+    pub(crate) fn shift_popularity(&mut self, shift: Shift) {
         self.source.shift(shift);
     }
 
     /// Changes the backing store's settings. `None` keeps the current value.
-    pub fn change_backend(
+    pub(crate) fn change_backend(
         &mut self,
         now: Nanos,
         capacity: Option<f64>,
@@ -189,7 +189,7 @@ impl Lookaside {
     }
 
     /// Records that an event touched these keys. They expire in `ttl` seconds, or immediately for `None`.
-    pub fn touched(&mut self, keys: &[u32], ttl: Option<u32>, now: Nanos) {
+    pub(crate) fn touched(&mut self, keys: &[u32], ttl: Option<u32>, now: Nanos) {
         let this_second = now / 1_000_000_000;
         for key in keys {
             // A touch does not bring back an item that has expired.
@@ -208,16 +208,16 @@ impl Lookaside {
     }
 
     #[must_use]
-    pub fn map(&self) -> &Map {
+    pub(crate) fn map(&self) -> &Map {
         &self.map
     }
 
-    pub fn map_mut(&mut self) -> &mut Map {
+    pub(crate) fn map_mut(&mut self) -> &mut Map {
         &mut self.map
     }
 
     /// Sets new key owners. Returns the fraction of the keys read so far that changed owner.
-    pub fn assign(&mut self, owners: Arc<[u16]>) -> Option<f64> {
+    pub(crate) fn assign(&mut self, owners: Arc<[u16]>) -> Option<f64> {
         let asked = (0..owners.len()).filter(|key| self.states[*key].gets > 0);
         let (all, moved) = asked.fold((0, 0), |(all, moved), key| {
             (all + 1, moved + u64::from(owners[key] != self.map.owners[key]))
@@ -239,13 +239,13 @@ impl Lookaside {
     }
 
     /// Returns the number of gets sent so far for each key.
-    pub fn gets_per_key(&self) -> impl ExactSizeIterator<Item = u32> {
+    pub(crate) fn gets_per_key(&self) -> impl ExactSizeIterator<Item = u32> {
         self.states.iter().map(|state| state.gets)
     }
 
     /// Returns the keys whose store was acknowledged and that have not been deleted since.
     #[must_use]
-    pub fn stored_keys(&self) -> Vec<u32> {
+    pub(crate) fn stored_keys(&self) -> Vec<u32> {
         let stored = (0..)
             .zip(&self.states)
             .filter(|(_, state)| state.stored && !state.deleted);
@@ -256,7 +256,7 @@ impl Lookaside {
     }
 
     /// Starts timing a restarted node until its first hit.
-    pub fn expect_return(&mut self, node: usize, started: Nanos) {
+    pub(crate) fn expect_return(&mut self, node: usize, started: Nanos) {
         self.returns.push(Return {
             node,
             started,
@@ -266,18 +266,18 @@ impl Lookaside {
     }
 
     /// Returns the time from each node restart to that node's first hit, in restart order.
-    pub fn returns(&self) -> impl Iterator<Item = Nanos> {
+    pub(crate) fn returns(&self) -> impl Iterator<Item = Nanos> {
         self.returns.iter().map(|one| one.took.unwrap_or_default())
     }
 
     #[must_use]
-    pub fn source(&self) -> &Source {
+    pub(crate) fn source(&self) -> &Source {
         &self.source
     }
 
     /// Returns the backing store's capacity in reads per second, or `None` if it is unlimited.
     #[must_use]
-    pub fn backend_capacity(&self) -> Option<f64> {
+    pub(crate) fn backend_capacity(&self) -> Option<f64> {
         self.backing.capacity()
     }
 }

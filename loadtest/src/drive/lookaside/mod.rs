@@ -49,7 +49,7 @@ const EXAMPLES_MAX: usize = 20;
 
 /// How requests are paced: on a schedule (open loop), or with a fixed number in flight (closed loop).
 #[derive(Debug)]
-pub enum Pace {
+pub(crate) enum Pace {
     Open {
         schedule: Box<Schedule>,
         max_in_flight: usize,
@@ -98,7 +98,7 @@ const NO_TTL: u32 = u32::MAX;
 const _: () = assert!(size_of::<KeyState>() <= 48);
 
 #[derive(Debug, Clone, Copy)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     kind: Kind,
     key: u32,
     /// The get's sequence number within the run.
@@ -137,7 +137,7 @@ impl Ticket {
     }
 
     #[must_use]
-    pub fn key(&self) -> u32 {
+    pub(crate) fn key(&self) -> u32 {
         self.key
     }
 }
@@ -181,7 +181,7 @@ enum Why {
 
 /// The client's view of the nodes: connections per target and the owner of each key.
 #[derive(Debug, Clone, Default)]
-pub struct Map {
+pub(crate) struct Map {
     /// For each key, the index of the node that owns it.
     pub owners: Arc<[u16]>,
     /// For each node, when it last lost its items, as a value of the cluster-wide counter `loss`.
@@ -202,7 +202,7 @@ pub struct Map {
 impl Map {
     /// Creates a map with these key owners and no nodes. Call `add_node` for each node.
     #[must_use]
-    pub fn new(owners: Arc<[u16]>) -> Self {
+    pub(crate) fn new(owners: Arc<[u16]>) -> Self {
         Self {
             owners,
             ..Self::default()
@@ -210,13 +210,13 @@ impl Map {
     }
 
     /// Registers an additional, empty node.
-    pub fn add_node(&mut self) {
+    pub(crate) fn add_node(&mut self) {
         self.losses.push(self.loss);
         self.unreachable.push(false);
     }
 
     /// Records that a node has lost all of its items.
-    pub fn lose(&mut self, node: usize) {
+    pub(crate) fn lose(&mut self, node: usize) {
         self.loss = self.loss.saturating_add(1);
         self.losses[node] = self.loss;
     }
@@ -245,7 +245,7 @@ impl Map {
 }
 
 /// The settings and components from which a look-aside client is built.
-pub struct Setup {
+pub(crate) struct Setup {
     pub source: Source,
     pub keys: Arc<KeySpace>,
     pub map: Map,
@@ -274,10 +274,10 @@ pub struct Setup {
 
 /// An opaque handle for a pending backing store read.
 #[derive(Debug, Clone, Copy)]
-pub struct Waiting(BackendRead);
+pub(crate) struct Waiting(BackendRead);
 
 /// The look-aside client that generates the load of `loadtest run`.
-pub struct Lookaside {
+pub(crate) struct Lookaside {
     source: Source,
     keys: Arc<KeySpace>,
     map: Map,
@@ -349,7 +349,7 @@ struct Return {
 
 impl Lookaside {
     #[must_use]
-    pub fn new(setup: Setup) -> Self {
+    pub(crate) fn new(setup: Setup) -> Self {
         let keys = setup.keys.len() as usize;
         Self {
             source: setup.source,

@@ -15,7 +15,7 @@ const SECOND: Nanos = 1_000_000_000;
 
 impl Lookaside {
     /// Records a hit, even if the value was wrong or stale.
-    pub fn hit(&mut self, now: Nanos, ticket: Ticket) {
+    pub(crate) fn hit(&mut self, now: Nanos, ticket: Ticket) {
         if ticket.kind == Kind::Warming {
             return self.unseen_ended(false);
         }

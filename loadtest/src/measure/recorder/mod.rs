@@ -20,13 +20,13 @@ const EMPTY_ROWS_MAX: u64 = 3600;
 /// A phase's last row joins the row before it, if it is shorter than this.
 const STUB: Nanos = SECOND / 10;
 /// Hits and misses are counted in steps of this many consecutive gets.
-pub const STEP: u64 = 1000;
+pub(crate) const STEP: u64 = 1000;
 /// Number of recent gets that define the baseline hit rate if there is no baseline phase.
 const BASELINE_GETS: u64 = 100_000;
 
 /// The result of a get: a hit, a miss with its reason, or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GetEnd {
+pub(crate) enum GetEnd {
     Hit,
     Miss(Reason),
     Error,
@@ -55,7 +55,7 @@ struct Epoch {
 /// The hit rate of every 1,000 gets, grouped by the event that they follow. Used to compare a simulation with
 /// the real run.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Curves(Vec<Vec<f64>>);
+pub(crate) struct Curves(Vec<Vec<f64>>);
 
 impl Curves {
     /// Returns the hit rate at the point `since` gets after event number `epoch`. Epoch 0 is the start of the
@@ -85,7 +85,7 @@ struct OpenRow {
 }
 
 #[derive(Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     run: OpenSpan,
     phases: Vec<OpenSpan>,
     row: OpenRow,
@@ -112,7 +112,7 @@ impl Recorder {
     /// Creates a recorder that measures hit rate dips and recovery in windows of `window_gets` gets, a
     /// multiple of 1,000.
     #[must_use]
-    pub fn new(window_gets: u64) -> Self {
+    pub(crate) fn new(window_gets: u64) -> Self {
         Self {
             run: OpenSpan::default(),
             phases: Vec::new(),
@@ -151,7 +151,7 @@ impl Recorder {
     }
 
     /// Sets or replaces the predicted curves, and updates existing rows.
-    pub fn predict(&mut self, curves: Arc<Curves>) {
+    pub(crate) fn predict(&mut self, curves: Arc<Curves>) {
         self.predicted = Some(curves);
         let mut series = std::mem::take(&mut self.series);
         for row in &mut series {
@@ -176,7 +176,7 @@ impl Recorder {
 
     /// Finishes a time series row for every full second that has passed by `now`. `backend_queue` is the
     /// backing store's current queue length.
-    pub fn tick(&mut self, now: Nanos, backend_queue: u64) {
+    pub(crate) fn tick(&mut self, now: Nanos, backend_queue: u64) {
         self.now = self.now.max(now);
         self.backend_queue = backend_queue;
         if now < self.row_start + SECOND {
@@ -190,7 +190,7 @@ impl Recorder {
     }
 
     /// Starts the first time series row at `now`.
-    pub fn start(&mut self, now: Nanos) {
+    pub(crate) fn start(&mut self, now: Nanos) {
         // The time in which items were stored beforehand is no part of the run.
         self.series.clear();
         self.row_start = now;
@@ -199,7 +199,7 @@ impl Recorder {
     }
 
     /// Ends the recording, and adds a row for the final partial second.
-    pub fn finish(&mut self, now: Nanos, backend_queue: u64) {
+    pub(crate) fn finish(&mut self, now: Nanos, backend_queue: u64) {
         self.tick(now, backend_queue);
         if now > self.row_start && self.row.row.offered + self.row.row.done + self.row.row.failed > 0 {
             self.close_row(now, backend_queue);
@@ -209,25 +209,25 @@ impl Recorder {
     }
 
     /// Updates the totals of the run and of the current phase.
-    pub fn count(&mut self, change: impl Fn(&mut Totals)) {
+    pub(crate) fn count(&mut self, change: impl Fn(&mut Totals)) {
         change(&mut self.run.span.totals);
         if let Some(open) = self.phases.last_mut() {
             change(&mut open.span.totals);
         }
     }
 
-    pub fn offered(&mut self) {
+    pub(crate) fn offered(&mut self) {
         self.row.row.offered += 1;
         self.count(|totals| totals.offered += 1);
     }
 
-    pub fn dropped(&mut self) {
+    pub(crate) fn dropped(&mut self) {
         self.row.row.failed += 1;
         self.count(|totals| totals.dropped += 1);
     }
 
     /// Records the cache's result for get number `get`. A miss may still be waiting for the backing store.
-    pub fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
+    pub(crate) fn get(&mut self, get: u64, end: GetEnd, now: Nanos) {
         let step = self.step_of(get, now);
         match end {
             GetEnd::Error => {
@@ -276,7 +276,7 @@ impl Recorder {
     }
 
     /// Counts a completed set or delete of the workload.
-    pub fn written(&mut self) {
+    pub(crate) fn written(&mut self) {
         self.done();
     }
 
@@ -287,7 +287,7 @@ impl Recorder {
 
     /// Records the service time and generator lag of a request that the cache has replied to. `intended` is
     /// its scheduled start.
-    pub fn served(&mut self, intended: Nanos, sent: Nanos, now: Nanos) {
+    pub(crate) fn served(&mut self, intended: Nanos, sent: Nanos, now: Nanos) {
         let spans = std::iter::once(&mut self.run).chain(self.phases.last_mut());
         for open in spans {
             open.latencies.service.record(now.saturating_sub(sent));
@@ -296,7 +296,7 @@ impl Recorder {
     }
 
     /// Records the response time of a request that has completed or failed.
-    pub fn answered(&mut self, intended: Nanos, now: Nanos) {
+    pub(crate) fn answered(&mut self, intended: Nanos, now: Nanos) {
         let took = now.saturating_sub(intended);
         let spans = std::iter::once(&mut self.run).chain(self.phases.last_mut());
         for open in spans {
@@ -305,7 +305,7 @@ impl Recorder {
         self.row.latency.record(took);
     }
 
-    pub fn failed(&mut self, timeout: bool) {
+    pub(crate) fn failed(&mut self, timeout: bool) {
         self.row.row.failed += 1;
         self.count(|totals| {
             *if timeout {
@@ -316,7 +316,7 @@ impl Recorder {
         });
     }
 
-    pub fn backend_read(&mut self) {
+    pub(crate) fn backend_read(&mut self) {
         let (epoch, step) = self.last_step;
         if let Some(step) = self.epochs[epoch].steps.get_mut(step) {
             step.backend_reads += 1;
@@ -334,7 +334,7 @@ impl Recorder {
     }
 
     /// Records a stale read. `deleted` means that the key's last change was a delete.
-    pub fn stale(&mut self, deleted: bool) {
+    pub(crate) fn stale(&mut self, deleted: bool) {
         self.row.row.stale += 1;
         self.count(|totals| {
             totals.stale_reads += 1;
@@ -343,7 +343,7 @@ impl Recorder {
     }
 
     /// Begins a phase, and with it a new row.
-    pub fn begin_phase(&mut self, now: Nanos, name: &str, kind: &str) {
+    pub(crate) fn begin_phase(&mut self, now: Nanos, name: &str, kind: &str) {
         self.cut_row(now);
         self.end_phase(now);
         self.phases.push(OpenSpan {
@@ -386,7 +386,7 @@ impl Recorder {
     }
 
     /// Starts a new measurement period (epoch) for an event, and returns its number for [`Recorder::after`].
-    pub fn event(&mut self, now: Nanos) -> usize {
+    pub(crate) fn event(&mut self, now: Nanos) -> usize {
         self.epochs.push(Epoch {
             base: self.totals().gets,
             at: now,
@@ -425,24 +425,24 @@ impl Recorder {
     // ---- results ----
 
     #[must_use]
-    pub fn totals(&self) -> &Totals {
+    pub(crate) fn totals(&self) -> &Totals {
         &self.run.span.totals
     }
 
     #[must_use]
-    pub fn series(&self) -> &[Row] {
+    pub(crate) fn series(&self) -> &[Row] {
         &self.series
     }
 
     /// The hit rate since the previous call.
-    pub fn take_recent(&mut self) -> Option<f64> {
+    pub(crate) fn take_recent(&mut self) -> Option<f64> {
         let (hits, misses) = std::mem::take(&mut self.recent);
         ratio(hits, hits + misses)
     }
 
     /// The current phase's totals, plus its latency and generator lag at `quantile`, in µs.
     #[must_use]
-    pub fn phase_so_far(&self, quantile: f64) -> (Totals, u64, u64) {
+    pub(crate) fn phase_so_far(&self, quantile: f64) -> (Totals, u64, u64) {
         self.phases.last().map_or_else(Default::default, |open| {
             let Latencies { response, lag, .. } = &open.latencies;
             (
@@ -457,7 +457,7 @@ impl Recorder {
     /// since the last event, or else from the last 100,000 gets since then. After an earlier event only the
     /// last third of the gets counts, because the first ones contain that event's dip.
     #[must_use]
-    pub fn baseline(&self) -> Option<f64> {
+    pub(crate) fn baseline(&self) -> Option<f64> {
         let epoch = self.epochs.last()?;
         let baseline = self.phases.iter().rev().find(|open| {
             open.span.kind == "baseline" && open.first_get >= epoch.base && open.span.totals.hits > 0
@@ -480,7 +480,7 @@ impl Recorder {
 
     /// Analyzes the hit rate after an event: its dip, its recovery and the extra misses.
     #[must_use]
-    pub fn after(&self, event: usize, baseline: Option<f64>, felt_after_seconds: f64) -> After {
+    pub(crate) fn after(&self, event: usize, baseline: Option<f64>, felt_after_seconds: f64) -> After {
         let epoch = &self.epochs[event];
         let points: Vec<Point> = (1..)
             .zip(epoch.steps.chunks_exact(self.window_steps))
@@ -540,7 +540,7 @@ impl Recorder {
 
     /// All gets of the run, in order.
     #[must_use]
-    pub fn stretches(&self) -> Vec<Stretch> {
+    pub(crate) fn stretches(&self) -> Vec<Stretch> {
         let of_epoch = |epoch: &Epoch| {
             let steps = (0_u64..).zip(&epoch.steps).map(|(number, step)| Stretch {
                 first_get: epoch.base + number * STEP,
@@ -559,7 +559,7 @@ impl Recorder {
 
     /// Returns the hit rate over the first `gets` gets after an event, or `None` if there were fewer.
     #[must_use]
-    pub fn first(&self, event: usize, gets: u64) -> Option<f64> {
+    pub(crate) fn first(&self, event: usize, gets: u64) -> Option<f64> {
         let steps = self.epochs[event]
             .steps
             .get(..usize::try_from(gets / STEP).ok()?)?;
@@ -571,7 +571,7 @@ impl Recorder {
 
     /// The hit rate curves, for comparison with another run of the same requests.
     #[must_use]
-    pub fn curves(&self) -> Curves {
+    pub(crate) fn curves(&self) -> Curves {
         let rates = |epoch: &Epoch| {
             let rate =
                 |step: &Step| ratio(step.hits, step.hits + step.misses + step.failed).unwrap_or_default();
@@ -582,7 +582,7 @@ impl Recorder {
 
     /// Returns the results of the whole run and of each phase.
     #[must_use]
-    pub fn spans(&self) -> (Span, Vec<Span>) {
+    pub(crate) fn spans(&self) -> (Span, Vec<Span>) {
         (
             self.span(&self.run),
             self.phases.iter().map(|open| self.span(open)).collect(),
@@ -636,7 +636,7 @@ impl Recorder {
     /// The run in windows with equal numbers of gets. Used for unthrottled replays, whose timing depends on
     /// the machine.
     #[must_use]
-    pub fn windows(&self) -> Vec<Row> {
+    pub(crate) fn windows(&self) -> Vec<Row> {
         let mut rows = Vec::new();
         for (number, epoch) in self.epochs.iter().enumerate() {
             let mut t = epoch.at;

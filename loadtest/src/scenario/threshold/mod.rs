@@ -33,7 +33,7 @@ const WORDS: [&str; 8] = ["and", "never", "true", "false", "abs", "min", "max", 
 
 /// A parse error in a threshold expression. `span` is a byte range in the expression's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mistake {
+pub(crate) struct Mistake {
     pub span: Range<usize>,
     pub message: String,
     pub expected: String,
@@ -41,7 +41,7 @@ pub struct Mistake {
 
 /// A parsed threshold expression: one comparison, or several joined with `and`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Condition(Vec<(Term, &'static str, Term)>);
+pub(crate) struct Condition(Vec<(Term, &'static str, Term)>);
 
 #[derive(Debug, Clone, PartialEq)]
 enum Term {
@@ -125,7 +125,7 @@ impl Term {
 impl Condition {
     /// Whether the condition uses a predicted metric.
     #[must_use]
-    pub fn asks_prediction(&self) -> bool {
+    pub(crate) fn asks_prediction(&self) -> bool {
         let terms = self.0.iter().flat_map(|(left, _, right)| [left, right]);
         let mut metrics = terms.flat_map(Term::metrics);
         metrics.any(|(.., term)| matches!(term, Term::Metric { predicted: true, .. }))
@@ -165,7 +165,7 @@ impl Condition {
 }
 
 /// Parses a threshold expression, resolving phase names against `phases`.
-pub fn parse(text: &str, phases: &[Phase]) -> Result<Condition, Mistake> {
+pub(crate) fn parse(text: &str, phases: &[Phase]) -> Result<Condition, Mistake> {
     let mut parser = Parser {
         text,
         at: 0,

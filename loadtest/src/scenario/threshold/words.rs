@@ -9,7 +9,7 @@ use crate::text::lower_first as lower;
 impl Condition {
     /// Describes the condition in words, using the metric titles that reports show.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         let comparison = |(left, operator, right): &(Term, &'static str, Term)| {
             let unit = left
                 .metrics()

@@ -13,12 +13,12 @@ use super::seed::Random;
 use super::trace::Row;
 
 /// Nanoseconds since the start of the run.
-pub type Nanos = u64;
+pub(crate) type Nanos = u64;
 
 /// How request start times are spaced: randomly (Poisson) or evenly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Arrival {
+pub(crate) enum Arrival {
     #[default]
     Poisson,
     Constant,
@@ -34,7 +34,7 @@ enum Gaps {
 
 /// An endless, ascending sequence of scheduled request start times.
 #[derive(Debug, Clone)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     gaps: Gaps,
     random: Random,
     /// The next start time in nanoseconds. It is a float, because rounding would cause drift at high rates.
@@ -46,7 +46,7 @@ impl Schedule {
     /// Creates a schedule of `rate` (above zero) requests per second from `start` on. A Poisson schedule
     /// begins after a random gap, and a constant one begins at once.
     #[must_use]
-    pub fn new(arrival: Arrival, rate: f64, start: Nanos, random: Random) -> Self {
+    pub(crate) fn new(arrival: Arrival, rate: f64, start: Nanos, random: Random) -> Self {
         let mut schedule = Self {
             gaps: Gaps::Arrival(arrival),
             random,
@@ -62,7 +62,7 @@ impl Schedule {
     /// Creates a schedule from a trace's timestamps, starting at 0 and sped up by `speed`. Returns `None` if
     /// the trace has no usable timestamps.
     #[must_use]
-    pub fn traced(rows: Arc<[Row]>, speed: f64, random: Random) -> Option<Self> {
+    pub(crate) fn traced(rows: Arc<[Row]>, speed: f64, random: Random) -> Option<Self> {
         let traced = Traced::new(rows)?;
         Some(Self {
             mean_gap: traced.mean_ms() * 1e6 / speed,
@@ -74,7 +74,7 @@ impl Schedule {
 
     /// Shifts the schedule later by `start`.
     #[must_use]
-    pub fn starting_at(mut self, start: Nanos) -> Self {
+    pub(crate) fn starting_at(mut self, start: Nanos) -> Self {
         self.next += start as f64;
         self
     }
@@ -86,17 +86,17 @@ impl Schedule {
         clippy::cast_sign_loss,
         reason = "584 years fit"
     )]
-    pub fn peek(&self) -> Nanos {
+    pub(crate) fn peek(&self) -> Nanos {
         self.next as Nanos
     }
 
     /// Advances to the next scheduled start.
-    pub fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         self.next += self.gap();
     }
 
     /// Changes the rate from `now` on, and rescales the rest of the current gap.
-    pub fn set_rate(&mut self, rate: f64, now: Nanos) {
+    pub(crate) fn set_rate(&mut self, rate: f64, now: Nanos) {
         let gap = 1e9 / rate;
         let left = (self.next - now as f64).max(0.0);
         self.next += left * (gap / self.mean_gap - 1.0);
@@ -104,7 +104,7 @@ impl Schedule {
     }
 
     #[must_use]
-    pub fn rate(&self) -> f64 {
+    pub(crate) fn rate(&self) -> f64 {
         1e9 / self.mean_gap
     }
 

@@ -31,14 +31,14 @@ const TWITTER_C52: &[u8] = include_bytes!("../../../traces/twitter_cluster52_1m.
 const TWITTER_C52_NAME: &str = "twitter_cluster52_1m.csv.gz";
 
 /// Maximum number of rows read from a trace file. Each takes 20 bytes of memory.
-pub const ROWS_MAX: u64 = 100_000_000;
+pub(crate) const ROWS_MAX: u64 = 100_000_000;
 
 /// The largest value that any memcached stores. A text trace with a larger size is refused.
 const VALUE_LEN_MAX: u32 = 1 << 30;
 
 /// The operation of a trace row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Op {
+pub(crate) enum Op {
     /// A look-aside read.
     Get,
     /// Any storage command, such as `set`, `add` or `incr`.
@@ -47,10 +47,17 @@ pub enum Op {
 }
 
 /// The header line of our own CSV trace format.
-pub const HEADER: &str = "time_s,key,size,op,ttl\n";
+pub(crate) const HEADER: &str = "time_s,key,size,op,ttl\n";
 
 /// Appends a row in our own CSV trace format. `size` covers both key and value.
-pub fn write_row(out: &mut String, at_ms: u64, key: &str, size: u64, op: Op, ttl_seconds: Option<u32>) {
+pub(crate) fn write_row(
+    out: &mut String,
+    at_ms: u64,
+    key: &str,
+    size: u64,
+    op: Op,
+    ttl_seconds: Option<u32>,
+) {
     let op = match op {
         Op::Get => "get",
         Op::Set => "set",
@@ -71,7 +78,7 @@ pub fn write_row(out: &mut String, at_ms: u64, key: &str, size: u64, op: Op, ttl
 
 /// One request of a trace, with its time, key, value length, operation and TTL.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Row {
+pub(crate) struct Row {
     /// Milliseconds from the start of the trace.
     pub at_ms: u32,
     /// The key's number. Keys are numbered in order of first appearance.
@@ -96,7 +103,7 @@ pub(crate) enum Line<'a> {
 
 /// A whole trace in memory.
 #[derive(Debug, Clone)]
-pub struct Trace {
+pub(crate) struct Trace {
     /// The trace's file name, for display.
     pub name: String,
     pub rows: Vec<Row>,
@@ -110,7 +117,7 @@ pub(crate) type Missed = Vec<bool>;
 
 /// An error in reading a trace. Its message names the file and, where known, the line.
 #[derive(Debug, thiserror::Error)]
-pub enum TraceError {
+pub(crate) enum TraceError {
     #[error("{file}: {why}")]
     File { file: String, why: String },
     #[error(
@@ -149,22 +156,22 @@ impl From<csv::Error> for Problem {
 
 impl Trace {
     /// Loads the built-in Twitter trace, up to `limit` rows.
-    pub fn twitter_c52(limit: Option<u64>) -> Result<Self, TraceError> {
+    pub(crate) fn twitter_c52(limit: Option<u64>) -> Result<Self, TraceError> {
         read(TWITTER_C52_NAME, TWITTER_C52, limit)
     }
 
     /// Parses a trace from memory. Error messages call it `name`.
-    pub fn of(name: &str, text: &[u8]) -> Result<Self, TraceError> {
+    pub(crate) fn of(name: &str, text: &[u8]) -> Result<Self, TraceError> {
         read(name, text, None)
     }
 
-    /// Loads a trace file, or the built-in trace by its name. The format and compression are detected from
-    /// the first bytes.
-    pub fn open(path: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
+    #[cfg(test)]
+    pub(crate) fn open(path: &Path, limit: Option<u64>) -> Result<Self, TraceError> {
         Self::open_observed(path, limit, &mut |_| {}).map(|(trace, _)| trace)
     }
 
-    /// Like [`Trace::open`], but also returns the misses, and shows each line of a text file to `observe`.
+    /// Loads a trace file, or the built-in trace by its name. The format and compression are detected from
+    /// the first bytes. Also returns the misses, and shows each line of a text file to `observe`.
     pub(crate) fn open_observed(
         path: &Path,
         limit: Option<u64>,
@@ -189,7 +196,7 @@ impl Trace {
 
     /// Repeats every row `times` times, with the key suffixes `:0`, `:1`, …. This multiplies requests and
     /// keys but preserves popularity and timing.
-    pub fn amplified(self, times: u32) -> Result<Self, TraceError> {
+    pub(crate) fn amplified(self, times: u32) -> Result<Self, TraceError> {
         if times <= 1 {
             return Ok(self);
         }

@@ -16,7 +16,7 @@ impl Trace {
     /// Returns the trace repeated `rounds` times. Each round brings new keys at the rate seen at the end of
     /// the original trace.
     #[must_use]
-    pub fn repeated(self, rounds: u32) -> Self {
+    pub(crate) fn repeated(self, rounds: u32) -> Self {
         let renewed = self.short_lived_keys();
         self.repeated_with(rounds, &renewed)
     }

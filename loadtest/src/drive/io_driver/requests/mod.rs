@@ -21,7 +21,7 @@ pub(super) struct Broken(&'static str);
 
 /// The header fields of a set.
 #[derive(Debug, Clone, Copy)]
-pub struct Item<'a> {
+pub(crate) struct Item<'a> {
     pub key: &'a [u8],
     pub flags: u32,
     /// The TTL in seconds. 0 means no expiry.
