@@ -105,8 +105,8 @@ pub(crate) struct Progress {
     pub withheld: BTreeSet<String>,
     /// How many servers in use may hold values of keys that they do not own.
     pub unclean: usize,
-    /// The names of the routers that write only the first copy of a key.
-    pub routers_without_copies: Vec<String>,
+    /// The names of the routers that run 0.5.0 or older.
+    pub routers_too_old: Vec<String>,
     pub moved_names: Vec<MovedName>,
     /// Why the state file cannot be written.
     pub save_error: Option<String>,
@@ -170,7 +170,7 @@ impl Default for Progress {
             cleaning: BTreeSet::new(),
             withheld: BTreeSet::new(),
             unclean: 0,
-            routers_without_copies: Vec::new(),
+            routers_too_old: Vec::new(),
             moved_names: Vec::new(),
             save_error: None,
             notes: BTreeSet::new(),

@@ -141,8 +141,8 @@ pub struct Report {
     pub moved_names: Vec<MovedName>,
     /// The servers that are not used, because they answer with items that the cluster does not know.
     pub unknown_contents: Vec<String>,
-    /// The routers whose release writes only the first copy of a key, if a pool has more.
-    pub routers_without_copies: Vec<String>,
+    /// The routers that run 0.5.0 or older.
+    pub routers_too_old: Vec<String>,
     /// `None` from a router of an earlier release.
     pub unkept_promises: Option<Vec<crate::promises::Unkept>>,
     /// Whether a router has ended while failover pools held its values, so that each write also deletes its key there.

@@ -24,7 +24,7 @@ pub struct Member {
     pub is_founding: bool,
     /// Whether the request had this member's token. Only `GET /member` tells.
     pub accepts_token: bool,
-    /// Whether its cluster has a member of 0.4.0. No member then takes over from a lost coordinator by itself.
+    /// Whether its cluster has a router of 0.5.0 or older. No member then takes over from a lost coordinator by itself.
     pub has_earlier_release: bool,
     pub problems: Vec<Problem>,
 }

@@ -14,7 +14,7 @@ use crate::decision::{Cleaning, Items, Outcome};
 use crate::observed::Move;
 use crate::round::Round;
 use crate::vetting::{self, Probes};
-use crate::{cleaning, desired_state, replicas};
+use crate::{cleaning, desired_state};
 
 /// The delay before an aborted server list change is retried, for a single router and for a cluster.
 const REST_ALONE: Duration = Duration::from_secs(1);
@@ -217,8 +217,7 @@ fn prepare(
         }
         *cleaner = cleaner.cleaned(&server.address);
     }
-    let is_understood = !has_copies(record, desired) || replicas::are_understood(round);
-    if !(may_begin(round, pool, record) && are_clean && is_understood) {
+    if !(may_begin(round, pool, record) && are_clean) {
         return None;
     }
     round.decision.notes.extend(notes);
@@ -286,6 +285,9 @@ fn changes(round: &Round<'_>) -> usize {
 }
 
 fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
+    if !round.can_all_follow() {
+        return false;
+    }
     if !round.are_all_present() {
         name_absent_routers(round);
         return false;

@@ -6,9 +6,8 @@ use cluster::Spread;
 use cluster::transition::{Phase, Server, addresses};
 use coordination::records::{DesiredState, PoolRecord, Seen};
 
-use crate::change::{differs, has_copies};
+use crate::change::differs;
 use crate::decision::Action;
-use crate::replicas;
 use crate::round::Round;
 
 /// If a server list request waited longer than this to be stored, its timestamp decides whether another
@@ -37,11 +36,10 @@ pub(crate) fn submit(round: &mut Round<'_>) {
     let Some((pool, desired)) = round.seen.wants.first_key_value() else {
         return;
     };
-    // Hold back a change to a pool with several replicas while routers of an earlier release run. Such a leader
-    // would start the change, but those routers would not follow it.
+    // A router that is too old may be the leader, and would begin the change. An abort is always stored.
     let record = round.view.rings.get(pool).map(|ring| &ring.record);
-    let moves_replicas = record.is_some_and(|record| has_copies(record, desired) && differs(desired, record));
-    if moves_replicas && !replicas::are_understood(round) {
+    let is_change = !desired.back && record.is_some_and(|record| differs(desired, record));
+    if is_change && !round.can_all_follow() {
         return;
     }
     let stored = round.view.wants.get(pool);
@@ -211,10 +209,9 @@ pub(crate) fn discover(round: &mut Round<'_>) {
             && ring.record.phase == Phase::Steady
             && stored.is_none()
             && ring.record.spread.zones.is_empty()
-            && !pool.spread.zones.is_empty()
-            && replicas::are_all_current(round);
+            && !pool.spread.zones.is_empty();
         let is_news = view.found(name) == Some(&found) && !is_known && !is_early;
-        if lacks_zones || is_news && (!ring.record.has_copies() || replicas::are_understood(round)) {
+        if (lacks_zones || is_news) && round.can_all_follow() {
             let wanted = stored.and_then(|stored| stored.record.spread.as_ref());
             let desired = DesiredState {
                 spread: Some(Spread {

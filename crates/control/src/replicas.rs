@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster::Owners;
 use cluster::transition::{Phase, Server, addresses};
 use coordination::contents::Contents;
-use coordination::records::internal::{Cause, FeatureLevel};
+use coordination::records::internal::FeatureLevel;
 use coordination::records::{PoolRecord, Seen};
 
 use crate::decision::{Action, Job, Outcome, Targets};
@@ -62,26 +62,6 @@ impl Copies {
 pub(crate) fn is_full(record: &PoolRecord, address: &str) -> bool {
     let contents = record.contents.get(address);
     contents.is_some_and(|contents| contents.is_full && !contents.is_silent)
-}
-
-/// Whether all routers are new enough to change the servers of a pool with several replicas per key. If not,
-/// reports the older routers as the reason for the delay.
-pub(crate) fn are_understood(round: &mut Round<'_>) -> bool {
-    let older = round
-        .view
-        .routers()
-        .filter(|router| FeatureLevel::of(router) < FeatureLevel::REPLICAS);
-    let older = Vec::from_iter(older.map(|router| router.name.as_str()));
-    if !older.is_empty() {
-        round.delay(
-            Cause::RouterTooOld,
-            format!(
-                "the router {} is of an earlier release, which cannot resize a pool with replicas: upgrade it",
-                older.join(", ")
-            ),
-        );
-    }
-    older.is_empty()
 }
 
 /// Whether no router of an earlier release runs.

@@ -184,6 +184,17 @@ impl<'r> Round<'r> {
         routes.is_some_and(|routes| routes.shape == self.seen.routes.shape)
     }
 
+    /// Whether all running routers can follow a change of servers or routes. Names the others in a delay.
+    pub(crate) fn can_all_follow(&mut self) -> bool {
+        let too_old = Vec::from_iter(self.view.too_old().map(|(_, router)| router.name.as_str()));
+        if !too_old.is_empty() {
+            let names = too_old.join(", ");
+            let why = format!("the router {names} runs 0.5.0 or older: upgrade or stop it");
+            self.delay(Cause::RouterTooOld, why);
+        }
+        too_old.is_empty()
+    }
+
     /// Whether every router that may be serving clients has a live coordinator session, and so can take part
     /// in a server list change.
     pub(crate) fn are_all_present(&self) -> bool {

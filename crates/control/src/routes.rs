@@ -57,6 +57,9 @@ pub(crate) fn offer(round: &mut Round<'_>) {
     }
     // Routers that disagree about a key's replicas would leave old values for good, so `force` does not allow that.
     let is_free = offer.force && !offer.changes_copies || host::without(host::Rule::RoutesSwitchTogether);
+    if !is_free && !round.can_all_follow() {
+        return;
+    }
     let is_simple = group.len() == 1 && !round.has_unlisted_router() && !offer.changes_copies;
     // A router that has yet to follow the last switch belongs to this group, but still shows its former routes.
     if !is_free && view.switches.values().any(|switch| switch.record.is_decided) {

@@ -106,7 +106,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
             .collect::<std::collections::BTreeSet<_>>()
             .into_iter()
             .collect(),
-        routers_without_copies: progress.routers_without_copies,
+        routers_too_old: progress.routers_too_old,
         unkept_promises: Some(super::unkept::promises(shared, &config)),
         has_orphans_in_failover: FailoverMark::of(&shared.invalidations)
             .is_some_and(|mark| mark.is_inherited()),

@@ -44,6 +44,8 @@ pub(crate) enum ChangeError {
         "pool {0} cannot change yet, because the routers have not all switched to the same release and routes: see `hearth status`"
     )]
     AwaitsRecord(String),
+    #[error("the router {0} runs 0.5.0 or older. Upgrade all routers to 0.6.0 first, or stop them all")]
+    RouterTooOld(String),
     #[error("some threads have timed out")]
     ThreadsStuck,
     #[error("the router is ending")]
@@ -62,6 +64,7 @@ impl ChangeError {
             | Self::RoutesMayBeRestored
             | Self::OtherKindOnServers(_)
             | Self::AwaitsRecord(_)
+            | Self::RouterTooOld(_)
             | Self::ThreadsStuck
             | Self::Ending => true,
         }

@@ -8,7 +8,6 @@ use admin_api::member::Member;
 use cluster::transition::ResizeRecord;
 use control::internal::membership::{Entry, Survey};
 use control::internal::role::Presence;
-use coordination::records::internal::FeatureLevel;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -77,16 +76,9 @@ impl Membership {
         self.shared.cluster.as_ref()?.rings.lock().get(POOL).cloned()
     }
 
-    /// Whether the last records had a member of 0.4.0, which serves on in a minority.
+    /// Whether the last records had a running router of 0.5.0 or older.
     pub(super) fn has_earlier_release(&self) -> bool {
-        let view = self
-            .shared
-            .cluster
-            .as_ref()
-            .map(|cluster| Arc::clone(&cluster.view.lock()));
-        view.is_some_and(|view| {
-            view.routers()
-                .any(|router| FeatureLevel::of(router) < FeatureLevel::MAJORITIES)
-        })
+        let cluster = self.shared.cluster.as_ref();
+        cluster.is_some_and(|cluster| cluster.view.lock().too_old().next().is_some())
     }
 }

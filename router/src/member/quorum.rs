@@ -79,7 +79,7 @@ impl Membership {
     }
 
     async fn check_quorum(&self, ring: &ResizeRecord, quorum: &mut Quorum) -> Majority {
-        if self.has_earlier_release() || host::without(host::Rule::MinoritiesStop) {
+        if host::without(host::Rule::MinoritiesStop) {
             quorum.on_enough();
             return Majority::NotNeeded;
         }
@@ -154,7 +154,7 @@ impl Membership {
         let Some(ring) = self.ring() else {
             return false;
         };
-        if !self.shared.settings.needs_half || self.has_earlier_release() {
+        if !self.shared.settings.needs_half {
             return false;
         }
         let answered = self.probe(&ring).await;

@@ -81,5 +81,6 @@ mod reverts;
 mod saved;
 mod stranded;
 mod tests;
+mod too_old;
 
 mod missing_rules;

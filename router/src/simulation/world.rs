@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cache_node::simulated::Saved;
+use coordination::store::Store;
 use host::disk::Disk;
 use host::simulation::{Dice, Machine, elapsed};
 use tokio::sync::oneshot;
@@ -232,6 +234,11 @@ impl World {
         router
             .process
             .replace(RouterProcess::start(router.machine, start));
+    }
+
+    /// A client of the separate coordinator, for use in a router's process.
+    pub(super) fn store(&self) -> Arc<dyn Store> {
+        self.calls.client(self.coordinator)
     }
 
     /// The process that keeps the records now. Of several, it is the one with the highest term.

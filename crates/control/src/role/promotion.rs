@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use coordination::records::View;
-use coordination::records::internal::FeatureLevel;
 use coordination::store::Snapshot;
 
 use super::facts::{Heard, Report};
@@ -60,11 +59,11 @@ pub fn hand_over_obstacle(all: &Snapshot, prefix: &str) -> Option<Obstacle> {
         let mut found = all.clone();
         found.records.retain(|record| record.key.starts_with(&of_cluster));
         let view = View::read(&of_cluster, &found).ok()?;
-        let mut running = view.routers().filter(|router| view.is_alive(router));
         if of_cluster != prefix {
-            return running.next().map(|_| Obstacle::OtherCluster(cluster));
+            let is_running = view.routers().any(|router| view.is_alive(router));
+            return is_running.then_some(Obstacle::OtherCluster(cluster));
         }
-        let earlier = running.find(|router| FeatureLevel::of(router) < FeatureLevel::ROLES)?;
-        Some(Obstacle::EarlierRelease(earlier.name.clone()))
+        let (_, too_old) = view.too_old().next()?;
+        Some(Obstacle::EarlierRelease(too_old.name.clone()))
     })
 }

@@ -223,12 +223,12 @@ fn a_promotion_is_a_hand_over_if_it_can_be_and_waits_for_earlier_releases() {
         assert_eq!(promotion(&me, &heard), expected, "{me:?}");
     }
     let other = Obstacle::OtherCluster("d".to_owned());
-    for (cluster, level, expected) in [
-        ("c", 9, None),
-        ("c", 8, Some(Obstacle::EarlierRelease("r".to_owned()))),
-        ("d", 9, Some(other)),
+    for (cluster, protocol, expected) in [
+        ("c", 11, None),
+        ("c", 10, Some(Obstacle::EarlierRelease("r".to_owned()))),
+        ("d", 11, Some(other)),
     ] {
-        let all = snapshot(1, &with_router(&format!("/hearth/{cluster}/"), level));
+        let all = snapshot(1, &with_router(&format!("/hearth/{cluster}/"), protocol));
         assert_eq!(hand_over_obstacle(&all, PREFIX), expected);
     }
 }
@@ -272,9 +272,9 @@ fn ring(epoch: u64, names: &str, wanted_unix_ms: u64) -> PoolRecord {
     })
 }
 
-fn with_router(prefix: &str, level: u32) -> Vec<(String, String)> {
+fn with_router(prefix: &str, protocol: u32) -> Vec<(String, String)> {
     let router = format!(
-        r#"{{"name":"r","knows":{level},"session":7,"heard":1,"confirmed":1,"on_partition":"serve"}}"#
+        r#"{{"name":"r","knows":{protocol},"session":7,"heard":1,"confirmed":1,"on_partition":"serve"}}"#
     );
     vec![
         (format!("{prefix}alive/7"), "\"r\"".to_owned()),

@@ -3,6 +3,7 @@
 
 mod replicas;
 mod serving;
+mod too_old;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -384,7 +384,17 @@ pub struct Addresses {
     pub tls: Option<SocketAddr>,
 }
 
+/// The version of the protocol between routers. Release 0.6.0 speaks it too.
+///
+/// It must never go down: below 4, a router of 0.6.0 deletes all replicas but the first.
+pub const PROTOCOL: u32 = 11;
+
 impl Router {
+    /// Whether the router runs 0.5.0 or older. Clients can then read stale values, or get a lock twice.
+    pub const fn is_too_old(&self) -> bool {
+        self.knows < PROTOCOL
+    }
+
     /// The name of the router's machine or pod.
     pub fn host(&self) -> &str {
         host_of(&self.name)
@@ -479,6 +489,15 @@ impl View {
 
     pub fn routers(&self) -> impl Iterator<Item = &Router> {
         self.routers.values().map(|seen| &seen.record)
+    }
+
+    /// The running routers that [are too old](Router::is_too_old), each with its id.
+    ///
+    /// They cannot be locked out, because etcd and Kubernetes accept any writer, and a router serves on without its
+    /// coordinator. So no router starts beside them, and the others begin no change, stage no write and move no role.
+    pub fn too_old(&self) -> impl Iterator<Item = (&str, &Router)> {
+        let routers = self.routers.iter().map(|(id, seen)| (id.as_str(), &seen.record));
+        routers.filter(|(_, router)| router.is_too_old() && self.is_alive(router))
     }
 
     /// Returns the latest store revision at which any pool's ring was written, or 0 if there is no ring.

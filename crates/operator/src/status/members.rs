@@ -150,7 +150,7 @@ fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
     let servers = cluster.pools.iter().map(|pool| pool.servers.len()).sum::<usize>();
     let first = match has_role(cluster, server) {
         true if members(cluster).any(|member| member.has_earlier_release) => {
-            "run `hearth promote` on another machine, because none takes over while a member runs 0.4.0. Then run"
+            "run `hearth promote` on another machine, because none takes over while a member runs 0.5.0 or older. Then run"
         }
         true if 2 * down(cluster).count() < servers => {
             "wait until another machine has taken over, which takes about 15 s, or run `hearth promote` there. Then run"

@@ -590,9 +590,9 @@ mod tests {
             ),
             (
                 "/routers/9/report",
-                "routers_without_copies",
+                "routers_too_old",
                 json!(["old:9311"]),
-                "writes only one replica",
+                "old:9311 runs 0.5.0 or older",
             ),
             (
                 "/routers/9/report",

@@ -287,13 +287,13 @@ fn of_names(report: &Report) -> Vec<Problem> {
 fn of_other_routers(report: &Report) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut add = |code, what: String, cure: &str| found.push(problem(code, &what, cure));
-    for router in &report.routers_without_copies {
+    for router in &report.routers_too_old {
         add(
-            "router_ignores_copies",
+            "router_too_old",
             format!(
-                "the router {router} is of a release that writes only one replica of a key, so clients may read stale values"
+                "the router {router} runs 0.5.0 or older, so clients may read stale values, and no resize can begin"
             ),
-            "Upgrade it or stop it. The other routers then make all further replicas again.",
+            "Upgrade it to 0.6.0, or stop it.",
         );
     }
     if let Some(routers @ 1..) = (report.change.cluster.as_ref()).map(|cluster| cluster.unregistered_routers)

@@ -9,8 +9,22 @@ use crate::control::error::ChangeError;
 use crate::control::other_routers::OtherRouters;
 
 impl Driver {
+    /// The names of the running routers of 0.5.0 or older. An earlier process of this router has ended, even if its
+    /// session has not.
+    pub(super) fn routers_too_old(&self) -> Vec<String> {
+        let own = &self.place.settings.router;
+        let others = self.view.too_old().filter(|(id, _)| !id.starts_with(own));
+        others.map(|(_, router)| router.name.clone()).collect()
+    }
+
     /// Fails while this router may not serve beside the others. It may change `layout` to fit theirs.
     pub(super) fn join(&mut self) -> Result<(), ChangeError> {
+        if self.seen.is_joining()
+            && !self.has_served
+            && let Some(router) = self.routers_too_old().pop()
+        {
+            return Err(ChangeError::RouterTooOld(router));
+        }
         let view = Arc::clone(&self.view);
         let peers = self.peers.clone();
         let others = OtherRouters::new(&view, &peers);

@@ -122,7 +122,7 @@ impl Driver {
                 .chain(self.moved.unclean())
                 .collect::<BTreeSet<_>>()
                 .len(),
-            routers_without_copies: self.routers_without_copies(),
+            routers_too_old: self.routers_too_old(),
             moved_names: self.hosts.inquiry.undecided().to_vec(),
             save_error: self.file.error.clone(),
             notes: self.requests.notes().clone(),
