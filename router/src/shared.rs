@@ -301,19 +301,12 @@ impl Shared {
 
     /// Why the load balancer should not send clients here, or `None` if it should.
     pub(crate) fn unready(&self) -> Option<Unready> {
-        let awaits_hand_over = |cluster: &Cluster| {
-            cluster
-                .awaits_hand_over
-                .load(std::sync::atomic::Ordering::Relaxed)
-        };
         if *self.reach.borrow() == Reach::Minority {
             Some(Unready::InMinority)
         } else if !self.gate.is_ready() {
             Some(Unready::ServersUnknown)
         } else if !self.invalidations.is_informed() {
             Some(Unready::DeletesUnknown)
-        } else if self.cluster.as_deref().is_some_and(awaits_hand_over) {
-            Some(Unready::HandOver)
         } else {
             None
         }

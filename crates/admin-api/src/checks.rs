@@ -204,7 +204,6 @@ pub enum Unready {
     Draining,
     ServersUnknown,
     DeletesUnknown,
-    HandOver,
     InMinority,
     #[default]
     #[serde(other)]
@@ -219,7 +218,6 @@ impl Unready {
             Self::Draining => "draining",
             Self::ServersUnknown => "the list of servers is unknown or may be outdated",
             Self::DeletesUnknown => "the pending deletes of the other routers are not known yet",
-            Self::HandOver => "a server is handing over its items through a router of an earlier release",
             Self::InMinority => "fewer than half of the servers answer this member",
             Self::Other => "the reason is unknown",
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
+use coordination::records::internal::Cause;
 use coordination::records::internal::SCATTERED;
-use coordination::records::internal::{Cause, FeatureLevel};
 use coordination::records::{DesiredState, PoolRecord, Seen};
 
 use crate::change::{FENCES_MAX, differs, has_copies};
@@ -294,14 +294,7 @@ fn may_begin(round: &mut Round<'_>, pool: &str, record: &PoolRecord) -> bool {
     }
     let (rest, changes_max) = match round.deployment.has_peers {
         false => (REST_ALONE, usize::MAX),
-        true if round
-            .view
-            .routers()
-            .all(|router| FeatureLevel::of(router) >= FeatureLevel::SEVERAL_POOLS) =>
-        {
-            (REST_IN_CLUSTER, CHANGES_MAX)
-        }
-        true => (REST_IN_CLUSTER, 1),
+        true => (REST_IN_CLUSTER, CHANGES_MAX),
     };
     (record.withdrawn == 0 || round.has_lasted(format!("rest/{pool}/{}", record.epoch), rest))
         && round.seen.rests_until.is_none_or(|until| round.has_come(until))

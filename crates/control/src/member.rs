@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cluster::transition::Phase;
-use coordination::records::internal::{Cause, Causes, FeatureLevel, RouterState, Standing, Wait};
-use coordination::records::{OnPartition, PoolRecord, Router, Seen, View};
+use coordination::records::internal::{Cause, Causes, RouterState, Standing, Wait};
+use coordination::records::{OnPartition, PROTOCOL, PoolRecord, Router, Seen, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
@@ -202,7 +202,7 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
     let replicas = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
     RouterState {
         name: round.settings.name.clone(),
-        level: FeatureLevel::CURRENT,
+        protocol: PROTOCOL,
         session,
         applied_revision: seen.heard,
         confirmed_revision: seen.confirmed_revision(),
@@ -275,7 +275,7 @@ fn found_missing_records(round: &mut Round<'_>) -> bool {
 }
 
 /// Names a running router that has a record of `pool`, and has not given it to the store yet.
-fn holder_of(round: &mut Round<'_>, pool: &str) -> Option<String> {
+fn holder_of(round: &Round<'_>, pool: &str) -> Option<String> {
     if !round.deployment.has_coordinator || host::without(host::Rule::EmptyDisksWait) {
         return None;
     }
@@ -287,12 +287,7 @@ fn holder_of(round: &mut Round<'_>, pool: &str) -> Option<String> {
     let others = view.routers.iter().filter(|(id, _)| !id.starts_with(own));
     let running = others.filter(|(_, router)| view.is_alive(&router.record));
     let mut states = running.map(|(_, router)| RouterState::from(&router.record));
-    let holder = states.find(|router| {
-        // An earlier release does not say what it has. It stores its record after one TTL, unless it has none.
-        let may_have_it = router.level < FeatureLevel::ROLES && router.applied_revision == 0;
-        router.known_pools.contains(pool)
-            || may_have_it && !round.has_lasted(format!("earlier/{pool}"), SESSION_TTL * 2)
-    });
+    let holder = states.find(|router| router.known_pools.contains(pool));
     Some(format!("the router {}", holder?.name))
 }
 
@@ -328,7 +323,7 @@ fn lead(round: &mut Round<'_>) {
 fn lead_pool(round: &mut Round<'_>, pool: &str, seen: &Seen<PoolRecord>) {
     desired_state::drop_late(round, pool, &seen.record);
     let has_copies = seen.record.has_copies() && round.seen.pools.contains_key(pool);
-    let is_watched = has_copies && replicas::are_all_current(round) && replicas::watch(round, pool, seen);
+    let is_watched = has_copies && replicas::watch(round, pool, seen);
     if seen.record.phase != Phase::Steady {
         return change::go_on(round, pool, seen, is_watched || !has_copies);
     }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use cluster::Owners;
 use cluster::transition::{Phase, Server, addresses};
 use coordination::contents::Contents;
-use coordination::records::internal::FeatureLevel;
 use coordination::records::{PoolRecord, Seen};
 
 use crate::decision::{Action, Job, Outcome, Targets};
@@ -62,14 +61,6 @@ impl Copies {
 pub(crate) fn is_full(record: &PoolRecord, address: &str) -> bool {
     let contents = record.contents.get(address);
     contents.is_some_and(|contents| contents.is_full && !contents.is_silent)
-}
-
-/// Whether no router of an earlier release runs.
-pub(crate) fn are_all_current(round: &Round<'_>) -> bool {
-    round
-        .view
-        .routers()
-        .all(|router| FeatureLevel::of(router) >= FeatureLevel::REPLICAS)
 }
 
 /// Polls a pool's servers for restarts, flushes and outages, and writes any change to the pool's record.
@@ -206,8 +197,7 @@ pub(crate) fn mend(round: &mut Round<'_>) {
                 let swap = round.swap(("ring", &pool), ring.revision, &next);
                 round.act(Action::Refill { pool, address, swap });
             }
-        } else if ring.record.phase == Phase::Steady && seen.heard >= ring.revision && are_all_current(round)
-        {
+        } else if ring.record.phase == Phase::Steady && seen.heard >= ring.revision {
             round.need(Job::Mend { pool, address }, rest);
         }
     }

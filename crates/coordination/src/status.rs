@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use cluster::transition::ResizeRecord;
 use parking_lot::Mutex;
@@ -25,8 +24,6 @@ pub struct Cluster {
     pub trouble: Mutex<Option<String>>,
     /// Notified when an operator asks about a large cluster, whose records most routers read seldom.
     pub is_asked_about: Notify,
-    /// Whether this router delays its readiness, because a server hands over its items through an older router.
-    pub awaits_hand_over: AtomicBool,
 }
 
 impl Cluster {

@@ -471,8 +471,8 @@ async fn the_line_and_the_routers_that_members_stored_are_understood() {
     let found = store.read(prefix).await.unwrap();
     assert_eq!(super::term::line_of(prefix, &found).unwrap().number, 1);
     let view = View::read(prefix, &found).unwrap();
-    let levels = view.routers.values().map(|router| router.record.knows);
-    assert_eq!(Vec::from_iter(levels), [9, 9, 9]);
+    let protocols = view.routers().map(|router| router.protocol);
+    assert_eq!(Vec::from_iter(protocols), [9, 9, 9]);
     assert_eq!(view.rings["main"].record.new.len(), 3);
 }
 

@@ -41,7 +41,7 @@ pub(crate) enum ChangeError {
     )]
     RoutesAbandoned,
     #[error(
-        "pool {0} cannot change yet, because the routers have not all switched to the same release and routes: see `hearth status`"
+        "pool {0} cannot change yet, because the routers have not all switched to the same routes: see `hearth status`"
     )]
     AwaitsRecord(String),
     #[error("the router {0} runs 0.5.0 or older. Upgrade all routers to 0.6.0 first, or stop them all")]

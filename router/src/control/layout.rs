@@ -154,7 +154,7 @@ pub(super) struct Layout {
     /// Maps each pool that has the same hash ring as another pool to that pool, whose record it shares.
     pub twins: BTreeMap<String, String>,
     pub shape: Shape,
-    /// The pools that have a record now, and had none in releases below `FeatureLevel::EVERY_POOL`.
+    /// The pools that have a record now, and have none in the routes that early builds of 0.1.0 have saved.
     newly_recorded: BTreeSet<String>,
     /// In a cluster: a fingerprint of the route handles, if they choose between pools or change keys.
     pub handles: Option<String>,
@@ -252,7 +252,7 @@ impl Layout {
         is_recorded(self.shape.0.get(pool)?).then(|| self.twins.get(pool).map_or(pool, String::as_str))
     }
 
-    /// Whether `shape` can be what an earlier release makes of this pool in the same routes.
+    /// Whether `shape` can be what such saved routes say of this pool.
     pub(super) fn had_no_record(&self, pool: &str, shape: &PoolShape) -> bool {
         self.newly_recorded.contains(pool) && !is_recorded(shape)
     }

@@ -2,7 +2,7 @@
 //! does no I/O and reads no clock.
 
 use cluster::transition::addresses;
-use coordination::records::internal::{FeatureLevel, serving};
+use coordination::records::internal::serving;
 use coordination::records::{Routes, Shape, View};
 use invalidation::Peers;
 
@@ -94,15 +94,14 @@ impl<'o> OtherRouters<'o> {
                 let Some(theirs) = routes.shape.0.get(name) else {
                     continue;
                 };
-                // Earlier releases have records for fewer pools. All routers switch when the last of those has gone.
-                let is_earlier = FeatureLevel::of(router) < FeatureLevel::EVERY_POOL
-                    || routes.offers == Some(own.fingerprint());
-                if is_earlier && routes.handles == *handles && layout.had_no_record(name, theirs) {
+                // Its saved routes give the pool no record. It keeps them until all routers switch together.
+                let offers_own = routes.offers == Some(own.fingerprint());
+                if offers_own && routes.handles == *handles && layout.had_no_record(name, theirs) {
                     ours.clone_from(theirs);
                 }
                 let kinds = [ours.kind.as_str(), theirs.kind.as_str()];
                 if kinds.contains(&SHARDED) && kinds.contains(&REPLICATED) {
-                    if routes.offers == Some(own.fingerprint()) {
+                    if offers_own {
                         return Err(ChangeError::RoutesAreChanging(router.name.clone()));
                     }
                     return Err(ChangeError::OtherKind {

@@ -1,7 +1,7 @@
 //! Knows which keys the servers of pools with replicas still lack. This module does no I/O and reads no clock.
 //!
-//! A server has *gaps* when it has missed writes. It also lacks keys after a release without replicas has served. Such a
-//! release writes only the first copy of a key, so the others are deleted, and then made again.
+//! A server has *gaps* when it has missed writes. It also lacks keys after its replicas were deleted because of
+//! `has_old_copies` in the state directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,11 +53,6 @@ impl Refills {
         self.has_old_copies
     }
 
-    /// Notes that a router without replicas serves. Returns whether that is new.
-    pub(super) const fn on_early_router(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_old_copies, true)
-    }
-
     /// Notes that the old replicas on these servers now have a pending clean-up.
     pub(super) fn on_cleaning(&mut self, addresses: impl IntoIterator<Item = String>) {
         self.after_cleaning.extend(addresses);
@@ -101,9 +96,8 @@ mod tests {
 
     #[test]
     fn only_a_server_that_had_old_replicas_is_refilled_after_its_cleaning() {
-        let mut refills = Refills::new(false);
+        let mut refills = Refills::new(true);
         let pools = ["p".to_owned()];
-        assert!(refills.on_early_router() && !refills.on_early_router());
         refills.on_cleaning(["a:1".to_owned()]);
         assert!(!refills.has_old_copies() && refills.gaps("p", "a:1").is_none());
         for (address, expected) in [("a:1", Some(&Gaps::Unknown)), ("b:1", None)] {

@@ -197,7 +197,7 @@ impl Surveyor {
             Err(Unanswered::NoRole) => (None, None),
             Err(Unanswered::Failed(why)) => (None, Some(why)),
         };
-        // A member of 0.4.0 signs no description of itself.
+        // The report of a member with another token cannot be opened, so it is asked for its description.
         let member = match (
             report.as_ref().and_then(|report| report.presence.as_ref()),
             failure,

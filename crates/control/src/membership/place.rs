@@ -132,11 +132,8 @@ fn moves(facts: Facts<'_>) -> BTreeMap<String, String> {
         if claims.next().is_some() {
             return None;
         }
-        let had_place = match peer.report.as_ref().and_then(|report| report.presence.as_ref()) {
-            Some(presence) => presence.placed_at.as_ref() == Some(&listed.address),
-            // A member of 0.4.0 does not say, and only takes part in an exchange of addresses.
-            None => facts.pool.iter().any(|listed| listed.address == server.address),
-        };
+        let presence = peer.report.as_ref()?.presence.as_ref()?;
+        let had_place = presence.placed_at.as_ref() == Some(&listed.address);
         let is_vacant =
             listed.is_down || facts.server.address == listed.address || member_at(facts, listed).is_some();
         let has_moved =
@@ -213,7 +210,7 @@ mod tests {
         })
     }
 
-    /// A member, and after `<` the address of its place. Without that, it is of 0.4.0.
+    /// A member, and after `<` the address of its place, if it reports one.
     fn peer(text: &str) -> Peer {
         let (text, place) = text
             .split_once('<')
@@ -284,7 +281,7 @@ mod tests {
                 "c/3:c=9",
                 "3",
                 "a=1! c=3",
-                "a/1:a=3",
+                "a/1:a=3<1",
                 "Move a=3 c=9",
             ),
             (
@@ -308,7 +305,7 @@ mod tests {
                 "a/1:a=3",
                 "1",
                 "a=1 b=2 c=3",
-                "c/3:c=1",
+                "c/3:c=1<3",
                 "Move a=3 c=1",
             ),
             (
@@ -316,7 +313,7 @@ mod tests {
                 "a/1:a=2",
                 "1",
                 "a=1 b=2 c=3",
-                "b/2:b=3 c/3:c=1",
+                "b/2:b=3<2 c/3:c=1<3",
                 "Move a=2 b=3 c=1",
             ),
             (

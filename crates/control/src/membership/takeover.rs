@@ -50,7 +50,7 @@ pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook 
             .into_iter()
             .all(|list| 2 * list.iter().filter(|server| runs(&server.address)).count() > list.len())
     };
-    // A member of 0.4.0 would go on serving in a minority.
+    // A router that is no member would go on serving in a minority.
     let all_lack_it = kin()
         .chain([me])
         .all(|report| report.claim == me.claim && !report.is_in_touch() && report.presence.is_some());
@@ -107,7 +107,7 @@ mod tests {
             Standing::Stranded
         };
         Report {
-            presence: if has("+0.4.0") { None } else { Some(presence) },
+            presence: if has("+separate") { None } else { Some(presence) },
             ..report(name, claim, standing)
         }
     }
@@ -123,7 +123,7 @@ mod tests {
             ("abc", "b", "x", false),
             ("abc", "b", "c+hears", false),
             ("abc", "b", "c x+hears", false),
-            ("abc", "b", "c x+0.4.0", false),
+            ("abc", "b", "c x+separate", false),
             ("abc", "b+new", "c+new", false),
             ("abc", "b", "c+paused", false),
             ("ab", "b", "", false),

@@ -1,6 +1,6 @@
 //! Items that only cross the crates of Hearth. They promise nothing.
 
-pub use super::router_state::{Cause, Causes, FeatureLevel, RouterState, Standing, Wait};
+pub use super::router_state::{Cause, Causes, RouterState, Standing, Wait};
 use super::{REPLICATED, Router, View};
 
 /// Stands in place of the hash of a pool whose servers all get every write, and which no router keeps equal.
@@ -15,7 +15,7 @@ pub fn special_kind(hash: &str) -> Option<&str> {
         .then_some(hash)
 }
 
-/// The causes of [`View::delays`]. A leader of an earlier release names none.
+/// The causes of [`View::delays`].
 pub fn causes(view: &View) -> Causes {
     let leader = view
         .leader()

@@ -17,13 +17,13 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 
 use cluster::Spread;
-use cluster::transition::{AlarmingLoss, FORMAT_OF_SEVERAL, ResizeRecord, Server, addresses};
+use cluster::transition::{FORMAT_OF_SEVERAL, ResizeRecord, Server};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
-use router_state::{FeatureLevel, Standing};
+use router_state::Standing;
 
 #[doc(hidden)]
 pub use DesiredState as Want;
@@ -67,8 +67,7 @@ pub struct DesiredState {
     pub renames: BTreeMap<String, String>,
 }
 
-/// The key of the record with the entry of each server, after the cluster's prefix. It is apart from the pools'
-/// records, because earlier releases drop the fields that they do not know when they write those.
+/// The key of the record with the entry of each server, after the cluster's prefix.
 pub const ENTRIES: &str = "servers/all";
 
 /// The value that a pool record has instead of a hash scheme name if the pool is replicated.
@@ -79,7 +78,6 @@ pub mod internal;
 mod router_state;
 
 /// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
-/// Routers of feature level 2 read `ring` alone, and drop the other fields when they write.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PoolRecord {
     #[serde(flatten)]
@@ -323,32 +321,13 @@ impl DesiredState {
     }
 }
 
-/// The feature level of this release, see [`Router::knows`].
-pub const KNOWS: u32 = FeatureLevel::CURRENT.0;
-
-/// The feature level from which a router waits before it copies an item from another owner than the key's leader.
-pub const KNOWS_FOLLOWERS: u32 = FeatureLevel::FOLLOWERS.0;
-
-/// The feature level from which a router keeps a host name at its machine, and publishes that machine.
-pub const KNOWS_MACHINES: u32 = FeatureLevel::MACHINES.0;
-
-/// The feature level from which the command `leave` of the same release outlasts the router that it asks.
-pub const KNOWS_PATIENT_HOOK: u32 = FeatureLevel::PATIENT_LEAVE.0;
-
-/// The feature level from which a router follows the records of pools with replicas.
-pub const KNOWS_COPIES: u32 = FeatureLevel::REPLICAS.0;
-
-const fn known_at_first() -> u32 {
-    FeatureLevel::ONE_POOL.0
-}
-
 /// What a router says of itself, as it is stored. `router_state.rs` has its typed form.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Router {
     pub name: String,
-    /// Feature level: what the router's release can do. This release has the level [`KNOWS`].
-    #[serde(default = "known_at_first")]
-    pub knows: u32,
+    /// The [`PROTOCOL`] of the router's release.
+    #[serde(default, rename = "knows")]
+    pub protocol: u32,
     pub session: SessionId,
     /// Applied revision: the revision of the store whose records route new requests. 0 while the router joins.
     pub heard: Revision,
@@ -374,7 +353,7 @@ pub struct Router {
     pub addresses: Addresses,
 }
 
-/// Where other machines reach a router. Routers of earlier releases name no addresses.
+/// Where other machines reach a router.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Addresses {
@@ -392,7 +371,7 @@ pub const PROTOCOL: u32 = 11;
 impl Router {
     /// Whether the router runs 0.5.0 or older. Clients can then read stale values, or get a lock twice.
     pub const fn is_too_old(&self) -> bool {
-        self.knows < PROTOCOL
+        self.protocol < PROTOCOL
     }
 
     /// The name of the router's machine or pod.
@@ -531,25 +510,8 @@ impl View {
         };
         let delay = |needs_force| move |why| Delay { why, needs_force };
         let waits = leader.waits.iter().cloned().map(delay(false));
-        // A leader of an older release does not report that a change removes too many servers. Compute that
-        // here as it does, counting all servers.
-        let mut guarded = Vec::new();
-        if FeatureLevel::of(leader) < FeatureLevel::REPORTS_FORCE {
-            for pool in self.wants.keys() {
-                if let Some(loss) = self.loss(pool) {
-                    guarded.push(format!("pool {pool}: {loss}"));
-                }
-            }
-        }
-        let for_force = leader.waits_for_force.iter().cloned().chain(guarded);
+        let for_force = leader.waits_for_force.iter().cloned();
         waits.chain(for_force.map(delay(true))).collect()
-    }
-
-    fn loss(&self, pool: &str) -> Option<AlarmingLoss> {
-        let ring = self.rings.get(pool)?;
-        let want = self.wants.get(pool)?;
-        let loss = AlarmingLoss::between(&addresses(&ring.record.new), &addresses(&want.record.servers));
-        if want.record.force { None } else { loss }
     }
 
     /// The leader, which is the first live router that follows the records. It is harmless if two routers both

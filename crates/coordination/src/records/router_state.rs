@@ -1,8 +1,8 @@
 //! What a router says of itself, as types. Only this file knows how the stored record, [`Router`], spells it.
 //!
-//! Earlier releases read that record and Rust programs construct it, so it gets no new fields. A new fact about a router
-//! becomes a field of [`RouterState`], and an entry of [`Router::finds`] in the two conversions below. If other routers
-//! must understand the fact before anything relies on it, it also gets a [`FeatureLevel`].
+//! A new fact about a router becomes a field of [`RouterState`], and an entry of [`Router::finds`] in the two
+//! conversions below. If other routers must understand the fact before anything relies on it, raise
+//! [`PROTOCOL`](super::PROTOCOL).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,46 +13,12 @@ use serde_json::Value;
 use super::{Addresses, Delay, OnPartition, Router, Routes};
 use crate::store::{Revision, SessionId};
 
-/// The keys of [`Router::finds`] that are no names of pools. Earlier releases ignore those that they do not know.
+/// The keys of [`Router::finds`] that are no names of pools. A router ignores those that it does not know.
 const MACHINE: &str = "machine of ";
 const CAUSE: &str = "cause of wait ";
 const BYPASSED_KEYS: &str = "keys that routes have bypassed";
 const FLUSH_DUE: &str = "end of the delay of flush_all";
 const KNOWN_POOLS: &str = "pools whose records the router has";
-
-/// What a router's release can do. Each level includes the earlier ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FeatureLevel(pub(super) u32);
-
-impl FeatureLevel {
-    /// One pool changes at a time. A record without a level has this one.
-    pub const ONE_POOL: Self = Self(1);
-    /// Several pools can change at once.
-    pub const SEVERAL_POOLS: Self = Self(2);
-    /// Routes switch together, and the leader reports which changes need `force`.
-    pub const REPORTS_FORCE: Self = Self(3);
-    /// Pools have replicas, and replicated pools have records.
-    pub const REPLICAS: Self = Self(4);
-    /// The command `leave` asks again when its router stops.
-    pub const PATIENT_LEAVE: Self = Self(5);
-    /// Host names stay at their machines, which the router publishes.
-    pub const MACHINES: Self = Self(6);
-    /// The router waits before it copies an item from another owner than the key's leader.
-    pub const FOLLOWERS: Self = Self(7);
-    /// Pools of every kind have records.
-    pub const EVERY_POOL: Self = Self(8);
-    /// The coordinator's role can move between routers, and a joining router names the pools whose records it has.
-    pub const ROLES: Self = Self(9);
-    /// As a member, the router stops serving in a minority, so that a majority may replace it as the coordinator.
-    pub const MAJORITIES: Self = Self(10);
-    /// The router waits for the stages of replicated writes, and recovers abandoned ones.
-    pub const STAGES: Self = Self(11);
-    pub const CURRENT: Self = Self::STAGES;
-
-    pub const fn of(router: &Router) -> Self {
-        Self(router.knows)
-    }
-}
 
 /// How far a router takes part in its cluster.
 ///
@@ -112,14 +78,14 @@ pub type Causes = BTreeMap<String, Cause>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {
     pub delay: Delay,
-    /// `None` from an earlier release.
+    /// `None` if the record names none.
     pub cause: Option<Cause>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RouterState {
     pub name: String,
-    pub level: FeatureLevel,
+    pub protocol: u32,
     pub session: SessionId,
     /// The revision whose records route new requests. 0 while the router is [joining](Standing::Joining).
     pub applied_revision: Revision,
@@ -189,7 +155,7 @@ impl From<&Router> for RouterState {
         let discovered = router.finds.iter().filter(|(_, value)| is_fingerprint(value));
         let mut state = Self {
             name: router.name.clone(),
-            level: FeatureLevel::of(router),
+            protocol: router.protocol,
             session: router.session,
             applied_revision: router.heard,
             confirmed_revision: router.confirmed,
@@ -232,7 +198,7 @@ impl From<RouterState> for Router {
         finds.extend(state.unknown);
         Self {
             name: state.name,
-            knows: state.level.0,
+            protocol: state.protocol,
             session: state.session,
             heard: state.applied_revision,
             confirmed: state.confirmed_revision,
@@ -281,7 +247,7 @@ fn is_fingerprint(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// A record with each kind of entry, as version 0.1.0 writes it.
+    /// A record with each kind of entry, as release 0.1.0 has stored it.
     const STORED: &str = r#"{"name":"r:1","knows":8,"session":7,"heard":5,"confirmed":4,"on_partition":"miss","finds":{"cause of wait 1":"new_server_silent","cause of wait for force 0":"foreign_items","end of the delay of flush_all":"1800000060","keys that routes have bypassed":"{}","machine of a:1":"192.0.2.1","main":"0badcafe"},"copies":{"main":2},"waits":["old","a"],"waits_for_force":["b"],"addresses":{"admin":null,"clients":null,"tls":null}}"#;
 
     fn read(text: &str) -> RouterState {
@@ -291,7 +257,7 @@ mod tests {
     #[test]
     fn each_entry_of_a_stored_record_reaches_its_field() {
         let state = read(STORED);
-        assert_eq!(state.level, FeatureLevel::EVERY_POOL);
+        assert_eq!(state.protocol, 8);
         assert_eq!((state.applied_revision, state.confirmed_revision), (5, 4));
         assert_eq!(
             state.discovered,

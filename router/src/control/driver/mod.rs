@@ -371,7 +371,7 @@ impl Driver {
             // it.
             seen.rests_until = seen.rests_until.max(Some(clock::now() + TICK));
         }
-        self.observe_early_routers();
+        self.observe_old_replicas();
         self.observe_copying();
         self.observe_clean_ups();
         self.observe_gaps();

@@ -1,8 +1,7 @@
-//! Pools that get their record with the next switch of routes: new ones, and those for which an older build keeps none.
+//! Pools that get their record with the next switch of routes: new ones, and those that have none in the saved routes.
 
 use cluster::transition::{Phase, addresses};
 use control::{Action, Pool};
-use coordination::records::internal::FeatureLevel;
 use coordination::store::Swap;
 
 use super::state::Driver;
@@ -15,36 +14,6 @@ impl Driver {
             && self.own.layout.record_of(pool) == Some(pool)
             && self.layout.kind_of(pool).is_some()
             && self.layout.record_of(pool).is_none()
-    }
-
-    /// Names the routers of an older build, if the waiting switch would only give pools their records.
-    pub(super) fn why_upgrade_waits(&self) -> Option<String> {
-        let own = &self.own.layout;
-        let used = &self.layout;
-        let differing = used
-            .shape
-            .0
-            .iter()
-            .filter(|(pool, shape)| own.shape.0.get(*pool) != Some(shape));
-        let is_same_file = self.seen.offer.as_ref()?.moves.is_empty()
-            && own.handles == used.handles
-            && own.shape.0.len() == used.shape.0.len()
-            && differing
-                .clone()
-                .all(|(pool, shape)| own.had_no_record(pool, shape));
-        let older = self
-            .view
-            .routers()
-            .filter(|router| FeatureLevel::of(router) < FeatureLevel::EVERY_POOL);
-        let older = Vec::from_iter(older.map(|router| router.name.as_str()));
-        let pools = Vec::from_iter(differing.map(|(pool, _)| pool.as_str()));
-        (is_same_file && !older.is_empty()).then(|| {
-            format!(
-                "the router {} is of an older build, and pool {} can change its servers only when all routers are upgraded",
-                older.join(", "),
-                pools.join(", ")
-            )
-        })
     }
 
     /// The write that gives such a pool the list in use, if the store still has a record from an earlier time. The

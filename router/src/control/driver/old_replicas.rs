@@ -1,8 +1,7 @@
-//! Routers of early releases write and delete only the first copy of a key. When such a router has served, the other
-//! copies are deleted, and then made again.
+//! Reads `has_old_copies` of a state directory. It says that a router has served which wrote only the first replica of
+//! each key. The other replicas are then deleted and refilled.
 
 use cluster::transition::{Phase, addresses};
-use coordination::records::internal::FeatureLevel;
 use tracing::warn;
 
 use super::state::Driver;
@@ -11,30 +10,15 @@ use crate::control::layout::Placement;
 use crate::route::config::definition::Definition;
 
 impl Driver {
-    /// The names of the routers that write only the first copy, if a pool has more.
-    pub(super) fn routers_without_copies(&self) -> Vec<String> {
-        let has_copies = self.seen.followed.values().any(|record| record.spread.copies > 1);
-        let early = self
-            .view
-            .routers()
-            .filter(|router| has_copies && FeatureLevel::of(router) < FeatureLevel::REPLICAS);
-        early.map(|router| router.name.clone()).collect()
-    }
-
-    pub(super) fn observe_early_routers(&mut self) {
-        if !self.routers_without_copies().is_empty() {
-            self.file.is_unsaved |= self.refills.on_early_router();
-        } else if self.refills.has_old_copies()
-            && !self.seen.is_joining()
-            && self.mark_old_replicas(&self.base())
-        {
+    pub(super) fn observe_old_replicas(&mut self) {
+        if self.refills.has_old_copies() && !self.seen.is_joining() && self.mark_old_replicas(&self.base()) {
             self.hold_stale_keys();
         }
     }
 
     /// Marks all replicas but the first as stale, if they may be old and a pool uses them. Returns whether it did.
     pub(super) fn mark_old_replicas(&mut self, base: &Definition) -> bool {
-        if !self.refills.has_old_copies() || !self.routers_without_copies().is_empty() {
+        if !self.refills.has_old_copies() {
             return false;
         }
         let mut records = self.seen.followed.clone();

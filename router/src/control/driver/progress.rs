@@ -57,7 +57,7 @@ fn log_new_delays(before: &Progress, now: &Progress) {
             |delay: &Delay| before.causes.get(&delay.why) == Some(&cause) && !now.delays.contains(delay);
         match cause {
             Cause::ForeignItems if before.delays.iter().any(is_known) => {}
-            Cause::ConfigurationDiffers | Cause::RouterTooOld => info!(why, "a resize waits"),
+            Cause::ConfigurationDiffers => info!(why, "a resize waits"),
             _ => warn!(why, "a resize waits"),
         }
     }
@@ -211,12 +211,6 @@ impl Driver {
     /// Returns all reasons to wait. Adds the causes of those that `decision` lacks to `causes`.
     fn delays(&self, decision: &Decision, causes: &mut Causes) -> BTreeSet<Delay> {
         let mut delays = decision.delays.clone();
-        if let Some(why) = self.why_upgrade_waits() {
-            delays.retain(|delay| causes.get(&delay.why) != Some(&Cause::ConfigurationDiffers));
-            causes.insert(why.clone(), Cause::RouterTooOld);
-            let needs_force = false;
-            delays.insert(Delay { why, needs_force });
-        }
         if self.view.leader() != Some(&self.place.settings.id) {
             delays.extend(self.view.delays());
             causes.extend(internal::causes(&self.view));

@@ -3,8 +3,6 @@
 //! A router of an earlier release takes a stage for a missing item, so it could grant a lock twice. Nothing is therefore
 //! staged while one runs or may start.
 
-use coordination::records::internal::FeatureLevel;
-
 use super::state::Driver;
 use crate::counters::write_paths::WritePath;
 use crate::route::pool::checked::PoolView;
@@ -48,7 +46,7 @@ impl Driver {
             && !self.seen.is_joining()
             && view
                 .routers()
-                .all(|router| FeatureLevel::of(router) >= FeatureLevel::STAGES && view.is_alive(router))
+                .all(|router| !router.is_too_old() && view.is_alive(router))
             && !lacks_member
     }
 }

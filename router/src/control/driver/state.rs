@@ -9,7 +9,6 @@ use control::internal::{Deployment, Predecessors};
 use control::serving::{self, Event, Serving};
 use control::{Job, Observed, Outcome, Settings, Timers};
 use coordination::internal::Term;
-use coordination::records::internal::FeatureLevel;
 use coordination::records::{DesiredState, View};
 use coordination::store::Store;
 use discovery::table::Query;
@@ -212,15 +211,9 @@ impl Driver {
         control::requests::open_request(&self.view, &self.seen, pool)
     }
 
-    /// Whether names stay at their machines. Routers of earlier releases follow DNS at once, and so does a single
-    /// router that copies no items.
+    /// Whether names stay at their machines. A single router that migrates no items follows DNS at once.
     pub(super) fn keeps_names(&self) -> bool {
-        let are_all_current = self
-            .view
-            .routers()
-            .all(|router| FeatureLevel::of(router) >= FeatureLevel::MACHINES);
-        are_all_current
-            && (self.deployment.has_peers || !self.shared.settings.warm_for.is_zero())
+        (self.deployment.has_peers || !self.shared.settings.warm_for.is_zero())
             && !host::without(host::Rule::RoutersAgreeOnMachines)
     }
 
