@@ -457,7 +457,7 @@ impl Exchange {
         self.others.values().filter_map(move |other| other.live_line(now))
     }
 
-    pub(crate) fn has_notices_of(&self, process: &str) -> bool {
+    fn has_notices_of(&self, process: &str) -> bool {
         self.others.get(process).is_some_and(Other::has_notices)
     }
 

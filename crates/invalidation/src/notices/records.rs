@@ -3,7 +3,7 @@
 //! ```text
 //! notice/PROCESS          the statement of that process
 //! reader/PROCESS          up to which revision it obeys the notices; deleted with its session
-//! pending/ROUTER/SERVER   a mark, which closes the whole server for the routers of older releases
+//! pending/ROUTER/SERVER   a [`Mark`], which is only read and removed
 //! router/PROCESS          it belongs to the cluster, also for a while after its session has ended
 //! ```
 
@@ -19,18 +19,17 @@ use crate::notices::statement::Statement;
 pub(crate) struct Reader {
     /// The router's new reads respect all pending deletes that were announced up to this coordinator revision.
     pub heard: Revision,
-    /// Whether the router understands announcements of single keys. A router of an older release can only block
-    /// whole servers.
+    /// Always true. Without it, a router of 0.6.0 does not wait for this router's acknowledgement.
     #[serde(default)]
     pub notices: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A record that closes a whole server. A store can still have some from 0.6.0 or older.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Mark {
     /// The router process that has pending deletes for the server.
     pub by: String,
-    /// Whether the process also publishes a detailed announcement of its keys. Newer routers use that and
-    /// ignore this mark.
+    /// Whether the process also has a statement with the keys. Otherwise they are unknown.
     #[serde(default)]
     pub notice: bool,
 }
@@ -80,14 +79,6 @@ impl Records {
         })
     }
 
-    /// The records that stop older routers from reading a server, each as router, server, revision and value.
-    pub(crate) fn marks(&self) -> impl Iterator<Item = (&str, &str, Revision, &Mark)> {
-        self.marks.iter().filter_map(|(name, (revision, mark))| {
-            let (router, server) = name.split_once('/')?;
-            Some((router, server, *revision, mark))
-        })
-    }
-
     /// Whether this process has a session, or a later one with the same state directory has.
     pub(crate) fn has_reader_like(&self, process: &str) -> bool {
         let router = process.split('-').next();
@@ -103,16 +94,11 @@ impl Records {
             .statements
             .iter()
             .filter(|(by, (_, statement))| *by != process && !statement.notices.is_empty());
-        let marks = self.marks.values().filter(|(_, mark)| !mark.notice);
-        let statements = statements.map(|(_, (revision, _))| *revision);
-        statements
-            .chain(marks.map(|(revision, _)| *revision))
-            .max()
-            .unwrap_or(0)
+        statements.map(|(_, (revision, _))| *revision).max().unwrap_or(0)
     }
 
-    /// The revision up to which all other routers, except those of older releases, have acknowledged
-    /// announcements. `out_of_touch` adds routers without a session. `is_own` matches this router.
+    /// The revision up to which all other routers have acknowledged announcements. `out_of_touch` adds routers
+    /// without a session. `is_own` matches this router.
     pub(crate) fn heard_by_all<'a>(
         &'a self,
         out_of_touch: impl Iterator<Item = &'a String>,
@@ -121,72 +107,47 @@ impl Records {
         let all = self.members.iter().chain(self.readers.keys()).chain(out_of_touch);
         let heard = all
             .filter(|process| !is_own(process))
-            .map(|process| match self.readers.get(process) {
-                Some((_, reader)) if reader.notices => reader.heard,
-                Some(_) => Revision::MAX,
-                None => 0,
-            });
+            .map(|process| self.readers.get(process).map_or(0, |(_, reader)| reader.heard));
         heard.min().unwrap_or(Revision::MAX)
-    }
-
-    /// The revision up to which routers of older releases have acknowledged the records that block reads from a
-    /// server. `None` if there is no such router.
-    pub(crate) fn heard_by_old_routers(&self, is_own: impl Fn(&str) -> bool) -> Option<Revision> {
-        let old = self
-            .readers
-            .iter()
-            .filter(|(process, (_, reader))| !reader.notices && !is_own(process));
-        old.map(|(_, (_, reader))| reader.heard).min()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Mark, Reader, Records};
+    use super::{Reader, Records};
 
     #[test]
     fn a_notice_is_known_when_every_router_that_may_read_has_acknowledged_it() {
-        let new = |heard| Reader { heard, notices: true };
-        let old = |heard| Reader {
-            heard,
-            notices: false,
-        };
+        let reader = |heard| Reader { heard, notices: true };
         for (what, readers, members, out_of_touch, expected) in [
-            ("alone", vec![], vec![], vec![], (u64::MAX, None)),
+            ("alone", vec![], vec![], vec![], u64::MAX),
             (
                 "the slowest counts",
-                vec![("b", new(7)), ("c", new(5))],
+                vec![("b", reader(7)), ("c", reader(5))],
                 vec!["b"],
                 vec![],
-                (5, None),
+                5,
             ),
             (
                 "a lost router may still read",
-                vec![("b", new(7))],
+                vec![("b", reader(7))],
                 vec!["b", "c"],
                 vec![],
-                (0, None),
+                0,
             ),
             (
                 "so may one on the servers",
-                vec![("b", new(7))],
+                vec![("b", reader(7))],
                 vec!["b"],
                 vec!["c"],
-                (0, None),
+                0,
             ),
             (
                 "a predecessor has ended",
-                vec![("a-1", old(1))],
+                vec![("a-1", reader(1))],
                 vec!["a-1"],
                 vec![],
-                (u64::MAX, None),
-            ),
-            (
-                "old routers hear marks",
-                vec![("b", new(7)), ("c", old(3))],
-                vec!["c"],
-                vec![],
-                (7, Some(3)),
+                u64::MAX,
             ),
         ] {
             let records = Records {
@@ -199,18 +160,8 @@ mod tests {
             };
             let out_of_touch: Vec<String> = out_of_touch.into_iter().map(str::to_owned).collect();
             let is_own = |process: &str| process.starts_with("a-");
-            let heard = (
-                records.heard_by_all(out_of_touch.iter(), is_own),
-                records.heard_by_old_routers(is_own),
-            );
+            let heard = records.heard_by_all(out_of_touch.iter(), is_own);
             assert_eq!(heard, expected, "{what}");
         }
-    }
-
-    #[test]
-    fn the_records_of_older_releases_are_told_apart() {
-        let reader: Reader = serde_json::from_str(r#"{"heard":4}"#).expect("a reader");
-        let mark: Mark = serde_json::from_str(r#"{"by":"p"}"#).expect("a mark");
-        assert!(!reader.notices && !mark.notice);
     }
 }

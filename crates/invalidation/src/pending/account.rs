@@ -129,11 +129,6 @@ pub(crate) struct Account {
     pub blocked_keys: BlockedKeys,
     /// The pending deletes that other routers have announced for this server, by router process.
     pub foreign: BTreeMap<String, Foreign>,
-    /// Whether a router of an older release has pending deletes for this server.
-    pub is_marked: bool,
-    /// Whether a router of an older release has yet to see the coordinator record that stops its reads from
-    /// this server.
-    pub lacks_mark: bool,
     pub outgoing: Outgoing,
     pub flagged: Option<Flagged>,
     /// The keys that the server has missed. `None` unless it is in a pool with replicas.
@@ -186,8 +181,6 @@ impl Account {
             held_keys: HeldKeys::default(),
             blocked_keys: BlockedKeys::default(),
             foreign: BTreeMap::new(),
-            is_marked: false,
-            lacks_mark: false,
             outgoing: Outgoing::default(),
             flagged: None,
             gaps: None,
@@ -233,8 +226,7 @@ impl Account {
 
     /// Whether the server may have an old value of `key`, now or later.
     pub(crate) fn forbids(&self, key: &[u8]) -> bool {
-        self.is_marked
-            || self.gate.is_set_aside()
+        self.gate.is_set_aside()
             || self.contents.is_disputed()
             || host::without(host::Rule::OnlyAffectedKeysAreBlocked) && self.forbids_any()
             || self.backlog.has(key)
@@ -318,12 +310,12 @@ impl Account {
 
     /// Whether another router has announced pending deletes that block reads of some keys from this server.
     pub(crate) fn is_noticed(&self) -> bool {
-        self.is_marked || self.foreign.values().any(Foreign::forbids_any)
+        self.foreign.values().any(Foreign::forbids_any)
     }
 
     /// Whether all reads from this server are blocked.
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_marked || self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
+        self.backlog.is_everything() || self.foreign.values().any(Foreign::closes)
     }
 
     /// Whether the router uses this address, and not only its twin.
@@ -341,7 +333,6 @@ impl Account {
             && self.cleared.waiting.is_empty()
             && self.holds.is_empty()
             && self.foreign.is_empty()
-            && !self.is_marked
             && Arc::strong_count(&self.gate) == 1
     }
 
@@ -363,12 +354,6 @@ impl Account {
     /// Whether this router has no pending deletes for the server. Timed-out writes do not count.
     pub(crate) fn is_clean(&self) -> bool {
         self.backlog.is_empty() && self.key_sets.is_empty()
-    }
-
-    /// Whether routers of older releases must stop reading the server, which they can only do as a whole. They
-    /// never waited for the timed-out writes of a process that has ended, and that wait can take minutes.
-    pub(crate) fn concerns_old_routers(&self) -> bool {
-        !self.is_clean() || self.doubts.values().any(|doubt| doubt.place.is_some())
     }
 
     /// Stores another router's newer notice, and notes the keys that it begins to block. Returns whether it adds a flush
@@ -425,8 +410,7 @@ impl Account {
         let Some(known) = known else {
             return self.flagged.as_ref().is_none_or(|flagged| flagged.is_announced);
         };
-        !(self.lacks_mark && self.concerns_old_routers())
-            && (self.backlog.is_settled(sequence) || self.outgoing.is_known(sequence, known))
+        (self.backlog.is_settled(sequence) || self.outgoing.is_known(sequence, known))
             && self
                 .announced_in(id)
                 .all(|told| told.is_some_and(|told| told <= known))

@@ -159,7 +159,6 @@ pub(crate) struct Standing {
     /// Whether neither a server nor the coordinator has answered for 3 s. This router's list of servers may then
     /// be outdated.
     pub is_cut_off: bool,
-    pub has_old_routers: bool,
     /// Whether the coordinator is out of reach, or another router has lost its session.
     pub lacks_a_router: bool,
     pub reached: super::majority::Reached,
@@ -275,11 +274,7 @@ impl LedgerState {
             return *number;
         }
         let number = self.free.pop_first().unwrap_or(self.accounts.len());
-        let mut account = self.new_account(address.clone(), number);
-        account.lacks_mark = self
-            .standing
-            .as_ref()
-            .is_some_and(|standing| standing.has_old_routers);
+        let account = self.new_account(address.clone(), number);
         match self.accounts.get_mut(number) {
             Some(blank) => *blank = account,
             None => self.accounts.push(account),

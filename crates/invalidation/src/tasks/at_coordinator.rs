@@ -1,7 +1,7 @@
 //! Publishes this router's announcement of pending deletes at the coordinator, and reads and acknowledges
 //! those of the other routers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use serde::Serialize;
 use servers::clock;
 use servers::server::Address;
 use tokio::time::sleep;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use crate::keys::backlog::EVERYTHING;
-use crate::notices::records::{Mark, Reader, Records};
+use crate::notices::records::{Reader, Records};
 use crate::notices::statement::Statement;
 use crate::pending::state::LedgerState;
 use crate::tasks::cluster::Cluster;
@@ -39,9 +39,8 @@ pub(crate) struct Announcer {
     /// coordinator revision.
     unheard: VecDeque<(u64, Revision)>,
     census_at: Option<Instant>,
-    /// The records by which routers of older releases block reads from a server, by name. The time, if any, is
-    /// since when the writing router has had no session.
-    old_marks: BTreeMap<String, Option<Instant>>,
+    /// The names of the marks at the last read of all records.
+    marks: BTreeSet<String>,
     /// The routers that have lost their sessions while no server answers. They may still serve, and may have said
     /// so on the servers. So they count even after the coordinator has forgotten them.
     unseen: BTreeSet<String>,
@@ -57,7 +56,7 @@ impl Announcer {
             session: None,
             unheard: VecDeque::new(),
             census_at: None,
-            old_marks: BTreeMap::new(),
+            marks: BTreeSet::new(),
             unseen: BTreeSet::new(),
             succeeded: Vec::new(),
         }
@@ -72,7 +71,6 @@ impl Announcer {
                     debug!(%error, "cannot exchange notices at the coordinator");
                     self.cluster.has_failed.set(true);
                     self.cluster.exchange.borrow_mut().lost_coordinator();
-                    self.old_marks.values_mut().for_each(|since| *since = None);
                     self.cluster.ledger.wakers.server_poller.notify_one();
                     sleep(REST).await;
                 }
@@ -95,8 +93,6 @@ impl Announcer {
         let statement = self.cluster.statement();
         let records = self.read().await?;
         let mut swaps: Vec<Swap> = self.own_statement(&records, &statement).into_iter().collect();
-        let marked = self.count_marks(&records, &statement, &mut self.cluster.ledger.state.lock());
-        swaps.extend(self.own_marks(&records, &marked));
         let process = &self.cluster.membership.process;
         swaps.extend(
             records
@@ -151,7 +147,7 @@ impl Announcer {
         let membership = &self.cluster.membership;
         let now = clock::now();
         let has_all_readers = self.cluster.exchange.borrow().has_notices()
-            || !self.old_marks.is_empty()
+            || !self.marks.is_empty()
             || !self.cluster.reaches_servers.get()
             || self.census_at.is_none_or(|at| at + CENSUS_EVERY <= now);
         if has_all_readers {
@@ -160,14 +156,11 @@ impl Announcer {
             self.census_at = Some(now);
             return Records::parse(&membership.prefix, &snapshot, true);
         }
-        // The order matters. A router registers before it reads announcements, and writes an announcement before it
-        // removes the old-style marks that this replaces.
+        // The order matters, because a router registers before it reads announcements.
         let own = self.key("reader", &membership.process);
         let mut snapshot = membership.store.read(&own).await?;
-        for kind in ["pending", "notice"] {
-            let more = membership.store.read(&self.key(kind, "")).await?;
-            snapshot.records.extend(more.records);
-        }
+        let notices = membership.store.read(&self.key("notice", "")).await?;
+        snapshot.records.extend(notices.records);
         Records::parse(&membership.prefix, &snapshot, false)
     }
 
@@ -201,7 +194,7 @@ impl Announcer {
         {
             state.forget_former_id(former);
         }
-        self.obey_old_marks(records, &mut state);
+        let mut removals = self.take_over_marks(records, &mut state);
         let acknowledge = |expected, heard| Swap {
             session: Some(session),
             ..self.change("reader", process, expected, &Reader { heard, notices: true })
@@ -227,7 +220,6 @@ impl Announcer {
         {
             self.unheard.push_back((statement.version, *revision));
         }
-        let mut removals = Vec::new();
         if records.has_all_readers {
             let is_missing =
                 |process: &String| !cluster.is_own(process) && !records.readers.contains_key(process);
@@ -261,13 +253,11 @@ impl Announcer {
                         .map(|(revision, _)| self.removal("notice", &gone, *revision)),
                 );
             }
-            removals.extend(self.bury_marks(records, &mut state, |process| exchange.has_notices_of(process)));
         }
         let statement = exchange.compose(&mut state, now);
-        let marked = self.count_marks(records, &statement, &mut state);
+        state.release();
         drop(state);
         swaps.extend(self.own_statement(records, &statement));
-        swaps.extend(self.own_marks(records, &marked));
         swaps.extend(removals);
         swaps
     }
@@ -281,134 +271,32 @@ impl Announcer {
         (version < statement.version).then(|| self.change("notice", process, revision, statement))
     }
 
-    /// The router name in the keys of this router's marks, the coordinator records that stop older routers from
-    /// reading a server.
-    fn marker(&self) -> &str {
-        match self.cluster.ledger.router_id.as_str() {
-            "" => &self.cluster.membership.process,
-            kept => kept,
-        }
-    }
-
-    /// Writes the marks that stop routers of older releases from reading the servers in `wanted`, and removes
-    /// this router's other marks.
-    fn own_marks(&self, records: &Records, wanted: &BTreeSet<String>) -> Vec<Swap> {
-        let mark = Mark {
-            by: self.cluster.membership.process.clone(),
-            notice: true,
-        };
-        let name = |server: &str| format!("{}/{server}", self.marker());
-        let set = wanted
-            .iter()
-            .filter_map(|server| match records.marks.get(&name(server)) {
-                Some((_, found)) if *found == mark => None,
-                found => Some(self.change(
-                    "pending",
-                    &name(server),
-                    found.map_or(0, |(revision, _)| *revision),
-                    &mark,
-                )),
-            });
-        let done = records
-            .marks()
-            .filter(|(router, server, ..)| *router == self.marker() && !wanted.contains(*server));
-        set.chain(done.map(|(_, server, revision, _)| self.removal("pending", &name(server), revision)))
-            .collect()
-    }
-
-    /// Returns the servers that need this router's mark. Also finds out whether the routers of older releases
-    /// have seen each mark.
-    fn count_marks(
-        &self,
-        records: &Records,
-        statement: &Statement,
-        state: &mut LedgerState,
-    ) -> BTreeSet<String> {
-        let mut wanted = BTreeSet::new();
-        let Some(standing) = &mut state.standing else {
-            return wanted;
-        };
-        let heard = records.heard_by_old_routers(|process| self.cluster.is_own(process));
-        if records.has_all_readers {
-            standing.has_old_routers = heard.is_some();
-        }
-        for account in &mut state.accounts {
-            let mark = records.marks.get(&format!("{}/{}", self.marker(), account.name));
-            let is_obeyed = mark.is_some_and(|(revision, mark)| {
-                Some(*revision) <= heard && mark.by == self.cluster.membership.process
-            });
-            // An older router can join at any time, so a closed server always has a mark. A mark that exists is
-            // rewritten: if this router left it before its upgrade, it closes the server for new routers too.
-            let is_wanted = statement.notices.get(&account.name).is_some_and(|notice| {
-                notice.whole || account.concerns_old_routers() && (standing.has_old_routers || mark.is_some())
-            });
-            account.lacks_mark = standing.has_old_routers && !(is_obeyed && is_wanted);
-            wanted.extend(is_wanted.then(|| account.name.clone()));
-        }
-        state.release();
-        wanted
-    }
-
-    /// Blocks reads from the servers for which routers of older releases have pending deletes.
-    fn obey_old_marks(&mut self, records: &Records, state: &mut LedgerState) {
-        let theirs = || {
-            records
-                .marks()
-                .filter(|(router, .., mark)| !mark.notice && *router != self.marker())
-        };
-        let closed: BTreeSet<usize> = theirs()
-            .map(|(_, server, ..)| state.number(&Address::written(server)))
-            .collect();
-        let names = theirs().map(|(router, server, ..)| format!("{router}/{server}"));
-        self.old_marks = names
-            .map(|name| (name.clone(), self.old_marks.get(&name).copied().flatten()))
-            .collect();
-        for number in 0..state.accounts.len() {
-            let account = &mut state.accounts[number];
-            let is_marked = closed.contains(&number);
-            if std::mem::replace(&mut account.is_marked, is_marked) != is_marked {
-                if is_marked {
-                    info!(
-                        server = account.name,
-                        "another router has pending deletes for this server: no reads from it until they are applied"
-                    );
-                }
-                state.refresh(number);
-            }
-        }
-    }
-
-    /// The first registered router removes the marks (per-server read blocks) of dead routers. If a dead router
-    /// did not announce its keys, the server is emptied.
-    fn bury_marks(
-        &mut self,
-        records: &Records,
-        state: &mut LedgerState,
-        has_notices: impl Fn(&str) -> bool,
-    ) -> Vec<Swap> {
-        let cluster = Rc::clone(&self.cluster);
-        let now = clock::now();
+    /// Empties each server for which a mark hides unknown pending deletes. Returns the removals of the marks, which must
+    /// follow the statement that announces this.
+    fn take_over_marks(&mut self, records: &Records, state: &mut LedgerState) -> Vec<Swap> {
         let mut removals = Vec::new();
-        let is_first = records.readers.keys().next() == Some(&cluster.membership.process);
-        for (router, server, revision, mark) in records.marks() {
-            let name = format!("{router}/{server}");
-            let is_lost = is_first && !records.readers.contains_key(&mark.by) && router != self.marker();
-            let is_over = match self.old_marks.get_mut(&name) {
-                Some(since) => {
-                    *since = if is_lost { since.or(Some(now)) } else { None };
-                    since.is_some_and(|since| since + cluster.membership.lost_router_after <= now)
-                }
-                None => is_lost && !has_notices(&mark.by),
-            };
-            if is_over && !mark.notice {
+        if !records.has_all_readers {
+            return removals;
+        }
+        let known = std::mem::replace(&mut self.marks, records.marks.keys().cloned().collect());
+        for (name, (revision, mark)) in &records.marks {
+            // The deletes behind this router's own marks are in its state directory.
+            if let Some((router, server)) = name.split_once('/')
+                && router != self.cluster.ledger.router_id
+                && !mark.notice
+                && !known.contains(name)
+            {
                 warn!(
                     server,
-                    "a router with pending deletes for this server has disappeared: the server is emptied"
+                    "another router has left unknown pending deletes for this server: the server is emptied"
                 );
                 let number = state.number(&Address::written(server));
                 state.carry_over(number, EVERYTHING);
             }
-            removals.extend(is_over.then(|| self.removal("pending", &name, revision)));
+            // A running router of 0.6.0 would write its mark again at once.
+            if !records.readers.contains_key(&mark.by) {
+                removals.push(self.removal("pending", name, *revision));
+            }
         }
         removals
     }
@@ -441,12 +329,11 @@ impl Announcer {
             (self.cluster.exchange.borrow()).awaits_others(&ledger.state.lock(), clock::now());
         let is_busy = awaits_others || !self.cluster.reaches_servers.get();
         let rest = (renewed + RENEWAL).saturating_duration_since(clock::now());
-        let [notices, marks, readers] = ["notice", "pending", "reader"].map(|kind| self.key(kind, ""));
+        let [notices, readers] = ["notice", "reader"].map(|kind| self.key(kind, ""));
         tokio::select! {
             biased;
             () = ledger.wakers.coordinator.notified() => Ok(()),
             changed = membership.store.watch(&notices, records.revision) => changed,
-            changed = membership.store.watch(&marks, records.revision) => changed,
             changed = membership.store.watch(&readers, records.revision), if has_notices => changed,
             () = sleep(if is_busy { rest.min(BUSY_TICK) } else { rest }) => Ok(()),
         }

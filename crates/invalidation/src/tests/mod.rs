@@ -1,6 +1,7 @@
-//! Tests of loading pending deletes from the state directory, after a restart and from earlier releases.
+//! Tests of loading pending deletes from the state directory, after a restart and from stored samples.
 
 mod leaving;
+mod marks;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use coordination::own::Own;
 use coordination::records::OnPartition;
-use coordination::store::{Store, Swap};
+use coordination::store::Store;
 use host::disk::Disk;
 use servers::server::Server;
 use servers::tls::Tls;
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::disk::record::Record;
+use crate::notices::statement::Statement;
 use crate::{
     BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys, Pattern, Recipients, ReplicatedPool,
     Scope, SpoolError, SyncPolicy,
@@ -247,44 +249,30 @@ fn stored_doubts_open_whole() {
 
 #[test]
 fn late_writes_of_an_earlier_process_close_no_server() {
-    for has_old_router in [false, true] {
-        let directory = TempDir::new().expect("a scratch folder");
-        let late =
-            r#"{"writes": {"connection": null, "keys": ["user:7"]}, "sent_to": null, "since_unix": 0}"#;
-        let doubts = format!(r#"{{"format": 1, "servers": {{"127.0.0.1:26001": {{"late": [{late}]}}}}}}"#);
-        fs::write(directory.path().join("doubts.json"), doubts).expect("a writable folder");
-        let ledger = open_with(directory.path(), Some(Marks::Durable)).expect("a usable folder");
-        let store = Arc::new(Own::open(None));
-        let own_mark = format!("pending/{}/127.0.0.1:26001", ledger.router_id);
-        let mut records = vec![(own_mark, r#"{"by": "this router before its upgrade"}"#)];
-        records.extend(has_old_router.then(|| ("reader/old".to_owned(), r#"{"heard": 0}"#)));
-        let membership = Membership {
-            store: Arc::clone(&store) as Arc<dyn Store>,
-            prefix: String::new(),
-            process: "new".to_owned(),
-            on_partition: OnPartition::Serve,
-            lost_router_after: Duration::ZERO,
-        };
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .build_local(LocalOptions::default());
-        runtime.expect("a runtime").block_on(async {
-            for (key, value) in records {
-                let swap = Swap {
-                    key,
-                    expected: 0,
-                    value: Some(value.to_owned()),
-                    session: None,
-                };
-                store.swap(swap).await.expect("it is in memory");
-            }
-            let (_sender, ended) = tokio::sync::watch::channel(true);
-            ledger.run(Some(membership), ended).await;
-            let read = async |kind| store.read(kind).await.expect("it is in memory").records;
-            assert_eq!(read("pending/").await, [], "old router: {has_old_router}");
-            assert!(read("notice/new").await[0].value.contains("user:7"));
-        });
-    }
+    let directory = TempDir::new().expect("a scratch folder");
+    let late = r#"{"writes": {"connection": null, "keys": ["user:7"]}, "sent_to": null, "since_unix": 0}"#;
+    let doubts = format!(r#"{{"format": 1, "servers": {{"127.0.0.1:26001": {{"late": [{late}]}}}}}}"#);
+    fs::write(directory.path().join("doubts.json"), doubts).expect("a writable folder");
+    let ledger = open_with(directory.path(), Some(Marks::Durable)).expect("a usable folder");
+    let store = Arc::new(Own::open(None));
+    let membership = Membership {
+        store: Arc::clone(&store) as Arc<dyn Store>,
+        prefix: String::new(),
+        process: "new".to_owned(),
+        on_partition: OnPartition::Serve,
+        lost_router_after: Duration::ZERO,
+    };
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default());
+    runtime.expect("a runtime").block_on(async {
+        let (_sender, ended) = tokio::sync::watch::channel(true);
+        ledger.run(Some(membership), ended).await;
+        let stored = store.read("notice/new").await.expect("it is in memory");
+        let value = &stored.records[0].value;
+        let statement: Statement = serde_json::from_str(value).expect("a statement");
+        assert!(value.contains("user:7") && !statement.notices["127.0.0.1:26001"].whole);
+    });
 }
 
 #[test]
