@@ -73,8 +73,6 @@ pub(crate) struct Settings {
     pub own_server: Option<Arc<dyn OwnServer>>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,
-    /// Whether the router may stage its own writes. It reads and recovers those of others in any case.
-    pub stages_writes: bool,
 }
 
 impl Settings {
@@ -135,7 +133,6 @@ impl Settings {
             own_server: line.host.as_ref().and_then(|host| host.own_server.clone()),
             state: line.state.clone(),
             announces_at_once: line.is_installed,
-            stages_writes: line.stages_writes,
             needs_half: line.host.is_some()
                 && options.coordinator.is_some()
                 && (line.has_default_partition

@@ -10,7 +10,7 @@ use service::logins::without_login;
 use super::log::Format;
 use super::member::Host;
 use super::member_settings::RouterSettings;
-use super::{LOG_FORMAT, NO_PLAIN_PORT, NO_STAGED_WRITES, Options, STRICT, command, mcrouter, values};
+use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
 
 /// Where a router's state directory comes from, or why it has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +41,6 @@ pub(crate) struct CommandLine {
     /// The same for `--on-partition`.
     pub has_default_partition: bool,
     pub log_format: Format,
-    /// False with `--no-staged-writes`.
-    pub stages_writes: bool,
     pub host: Option<Host>,
     pub state: StateSource,
     /// Whether the configuration in the state directory may stand in for a file that has an error.
@@ -60,7 +58,6 @@ impl From<Options> for CommandLine {
             has_default_tko: false,
             has_default_partition: false,
             log_format: Format::default(),
-            stages_writes: true,
             host: None,
             state: match options.spool {
                 Some(_) => StateSource::Given,
@@ -144,7 +141,6 @@ impl CommandLine {
             has_default_tko: is_default("timeouts_until_tko"),
             has_default_partition: is_default("on_partition"),
             log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
-            stages_writes: !matches.get_flag(NO_STAGED_WRITES),
             host: None,
             state,
             has_saved_config: true,

@@ -54,8 +54,6 @@ const NO_PLAIN_PORT: i32 = -1;
 const STRICT: &str = "strict";
 /// The same for `--log-format`.
 const LOG_FORMAT: &str = "log-format";
-/// The same for `--no-staged-writes`.
-const NO_STAGED_WRITES: &str = "no-staged-writes";
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {
@@ -906,21 +904,8 @@ fn command() -> Command {
             "{about_log_format}\n\nWith json, each line is one object. The environment variable ROUTER_LOG sets the level.\n\n\
              Example: --log-format json"
         ));
-    let about_staged_writes = "Write replicas without staging";
-    let no_staged_writes = Arg::new(NO_STAGED_WRITES)
-        .long(NO_STAGED_WRITES)
-        .action(ArgAction::SetTrue)
-        .hide_short_help(true)
-        .help_heading(heading::PERFORMANCE)
-        .help(about_staged_writes)
-        .long_help(format!(
-            "{about_staged_writes}\n\nA write then takes three to five round trips instead of one. It needs no flush, and \
-             routers may differ. Set it on all routers before you go back to release 0.5.0.\n\n\
-             Example: --no-staged-writes"
-        ));
     let command = Options::command()
         .arg(log_format)
-        .arg(no_staged_writes)
         .args(printed.map(|option| option.help_heading(heading::CHECKS)));
     command.mut_args(|option| {
         let text = |help: Option<&StyledStr>| help.map(ToString::to_string).unwrap_or_default();

@@ -8,8 +8,6 @@ pub(crate) enum WritePath {
     /// The router has no coordinator, or another router may not know stages.
     Routers,
     Staged,
-    /// `--no-staged-writes`.
-    Off,
     /// The replicas of a key do not follow from the key alone.
     Layout,
     /// A replica is on a server that has no stages.
@@ -31,10 +29,9 @@ pub(crate) enum WritePath {
 
 impl WritePath {
     /// In the order of the variants.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Routers,
         Self::Staged,
-        Self::Off,
         Self::Layout,
         Self::Servers,
         Self::Resize,
@@ -51,7 +48,6 @@ impl WritePath {
         let reason = match self {
             Self::Staged => return ("staged", "none"),
             Self::Routers => "routers",
-            Self::Off => "off",
             Self::Layout => "layout",
             Self::Servers => "servers",
             Self::Resize => "resize",

@@ -147,18 +147,3 @@ fn an_abandoned_write_is_finished_by_a_get_by_a_write_and_without_a_request() {
     }
     assert_eq!(client.get("unused").as_deref(), Some(&b"40"[..]));
 }
-
-#[test]
-fn staging_is_turned_off_without_a_flush() {
-    let mut site = Site::warm(&[1, 2, 3]);
-    once_staged(&site, || site.store(3, "2"));
-    site.stop(&[3]);
-    site.boot(&[(3, "--router-args=--no-staged-writes")]);
-    site.has_servers("web1=1 web2=2 web3=3");
-    site.has_keys("2");
-    site.store(3, "3");
-    site.has_keys("3");
-    let metrics = scrape::metrics(site.running[&3].admin());
-    let counted = |label| scrape::sum(&metrics, "router_replicated_writes_total", &[label]);
-    assert!(counted(r#"reason="off""#) > 0.0 && counted(r#"path="staged""#) < 1.0);
-}

@@ -22,9 +22,7 @@ impl Driver {
                 return WritePath::Layout;
             };
             recoverable.push(pool.to_owned());
-            if !self.shared.settings.stages_writes {
-                WritePath::Off
-            } else if self.all_routers_know_stages(view) {
+            if self.all_routers_know_stages(view) {
                 WritePath::Staged
             } else {
                 WritePath::Routers
