@@ -172,15 +172,12 @@ impl Session {
         let code = refusal.as_ref().map(|refusal| refusal.code);
         let is_routers = refusal.is_some();
         let why = refusal.map_or(body, |refusal| refusal.error);
-        // An older router sends no code. Only its message shows whether a 404 is about the path or about a server.
-        let lacks_path =
-            code == Some(Code::UnknownPath) || code == Some(Code::Other) && why.starts_with("unknown path");
         match status {
             401 => Failure::Input(
                 "the router needs its token: add --admin-token FILE, or set HEARTH_ADMIN_TOKEN_FILE"
                     .to_owned(),
             ),
-            404 if lacks_path => Failure::Failed(format!(
+            404 if code == Some(Code::UnknownPath) => Failure::Failed(format!(
                 "the router at {address} is too old for this command: upgrade it"
             )),
             404 if !is_routers => self.no_router(),

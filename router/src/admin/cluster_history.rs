@@ -112,8 +112,6 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
         let others = others(&admin);
         let own = LastStep::of(&recorder.history());
         let answers = ask_all(&others, "/history/step").await;
-        // The sum of a cluster with an earlier release is made when the dashboard asks for it.
-        let is_mixed = (answers.iter()).any(|answer| answer.as_ref().is_err_and(|why| why.is_unknown_path()));
         let mut names = BTreeSet::from([shared.control_settings.name.as_str()]);
         let mut steps = Vec::new();
         let mut answering = Vec::new();
@@ -130,11 +128,11 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
             }
         }
         match own {
-            Some(own) if !is_mixed => {
+            Some(own) => {
                 let machines = machines(shared, &recorder, &others, names.len());
                 record.history.lock().record(now, &own, &steps, machines);
             }
-            _ => record.history.lock().advance(now),
+            None => record.history.lock().advance(now),
         }
         wants_fill |= steps.len() > std::mem::replace(&mut counted_before, steps.len());
         // The choice is random, so that no member is asked by all.

@@ -69,7 +69,7 @@ pub(crate) fn unlisted(shared: &Shared) -> usize {
 pub(crate) enum Unanswered {
     #[error("only {ASKED_MAX} routers are asked")]
     TooMany,
-    #[error("it has no --admin address, or is of an earlier release")]
+    #[error("it has no --admin address")]
     NoAddress,
     #[error(transparent)]
     Silent(#[from] client::RequestError),
@@ -77,16 +77,6 @@ pub(crate) enum Unanswered {
     Unproven(String),
     #[error("its admin address {0} leads to another process")]
     OtherProcess(SocketAddr),
-}
-
-impl Unanswered {
-    /// Whether the router is of a release that lacks the path.
-    pub(crate) const fn is_unknown_path(&self) -> bool {
-        matches!(
-            self,
-            Self::Silent(client::RequestError::Status { status: 404, .. })
-        )
-    }
 }
 
 impl Other {

@@ -98,8 +98,6 @@ fn release(stats: &ServerStats) -> (String, Option<String>) {
         // A router reports the memory of its servers, and memcached's number too.
         _ if stats.counts_proxy_requests => ("proxy", None),
         Some(version) => ("cache-node", Some(version)),
-        // Only the first release lacks the line.
-        None if stats.counts_ghost_hits => ("cache-node", Some("0.1.0")),
         None => ("memcached", stats.version.as_deref()),
     };
     (program.to_owned(), version.map(str::to_owned))
@@ -163,17 +161,9 @@ pub(super) async fn socket_addresses(server: &Server) -> BTreeSet<SocketAddr> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_cache_node_of_any_release_is_not_taken_for_memcached() {
-        let all = [
-            ("version", "1.6.40"),
-            ("hearth_ghost_hits", "0"),
-            ("hearth_version", "3.0.0+ab"),
-        ];
-        for (lines, expected) in [
-            (1, "memcached 1.6.40"),
-            (2, "cache-node 0.1.0"),
-            (3, "cache-node 3.0.0+ab"),
-        ] {
+    fn a_cache_node_is_not_taken_for_memcached() {
+        let all = [("version", "1.6.40"), ("hearth_version", "3.0.0+ab")];
+        for (lines, expected) in [(1, "memcached 1.6.40"), (2, "cache-node 3.0.0+ab")] {
             let stats = super::ServerStats::of(all.into_iter().take(lines));
             let (program, version) = super::release(&stats);
             assert_eq!(format!("{program} {}", version.unwrap()), expected);

@@ -23,9 +23,7 @@ const READINGS_MAX: usize = 30;
 pub(super) struct Reads {
     pub hits: f64,
     pub misses: f64,
-    /// The hits whose first server lacked the item. Routers of 0.5.0 need them for their forecasts.
-    pub later_hits: f64,
-    /// The number of gets on which rates rest. Routers of 0.5.0 report none.
+    /// The number of gets on which rates rest.
     pub counted: f64,
     /// The gets that went to each server first.
     pub by_server: BTreeMap<String, f64>,
@@ -52,7 +50,6 @@ impl Reads {
         let add = |own: &mut f64, other: f64| *own = (*own + weight * other).max(0.0);
         add(&mut self.hits, other.hits);
         add(&mut self.misses, other.misses);
-        add(&mut self.later_hits, other.later_hits);
         add(&mut self.counted, other.counted);
         for (server, gets) in &other.by_server {
             add(self.by_server.entry(server.clone()).or_default(), *gets);
@@ -69,10 +66,8 @@ pub(super) fn counted(shared: &Shared) -> ByPool {
         for server in &view.pool.servers {
             let connections = Vec::from_iter(destinations.get(&server.name).into_iter().flatten());
             let keys = ConnectionCounters::keys_of(&connections);
-            let unanswered = keys.asked - keys.hits - keys.misses;
             reads.hits += keys.found as f64;
             reads.misses += keys.asked as f64 - keys.found as f64;
-            reads.later_hits += (keys.found - keys.hits) as f64 - unanswered as f64;
             reads.by_server.insert(server.name.clone(), keys.asked as f64);
         }
         // These counters also outlast a server, and include the near cache.

@@ -32,8 +32,6 @@ struct Sighting {
     unix: u64,
     renewed: Instant,
     is_certain: bool,
-    /// Whether it is of an earlier release, which does not say whether it has this router's coordinator.
-    may_be_member: bool,
     /// Whether both routers have a coordinator.
     is_rival: bool,
     process: Option<u64>,
@@ -95,7 +93,6 @@ impl Strangers {
                     unix,
                     renewed,
                     is_certain: is_certain || known.is_some(),
-                    may_be_member: members.is_some() && line.process.is_none(),
                     is_rival: members.is_some() && line.process > Some(0),
                     process: line.process,
                 },
@@ -110,10 +107,9 @@ impl Strangers {
     /// A router that has left the cluster, or has lost its session, still follows the coordinator when it can.
     pub(super) fn company(&self, now: Instant) -> Company {
         let is_outside = |(_, seen): &(&String, &Sighting)| {
-            !seen.may_be_member
-                && !seen
-                    .process
-                    .is_some_and(|process| self.members.contains(&process))
+            !seen
+                .process
+                .is_some_and(|process| self.members.contains(&process))
         };
         if let Some((router, _)) = self.running(now).find(is_outside) {
             return Company::Stranger(router.clone());
@@ -137,17 +133,11 @@ impl Strangers {
 
     /// Why Fresh does not hold, and what to do.
     pub(super) fn reason(&self, now: Instant) -> Option<(String, &'static str)> {
-        let (router, seen) = self.running(now).min_by_key(|(_, seen)| seen.may_be_member)?;
-        Some(match seen.may_be_member {
-            true => (
-                format!("the router {router} uses these servers too, and runs an earlier release"),
-                "finish the upgrade",
-            ),
-            false => (
-                format!("the router {router} uses these servers too, without a common coordinator"),
-                "give all routers the same --coordinator",
-            ),
-        })
+        let (router, _) = self.running(now).next()?;
+        Some((
+            format!("the router {router} uses these servers too, without a common coordinator"),
+            "give all routers the same --coordinator",
+        ))
     }
 }
 

@@ -37,7 +37,7 @@ impl FromStr for Plan {
         let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
         let words =
             lines.flat_map(|line| line.split(|sign: char| !sign.is_alphanumeric() && !"._".contains(sign)));
-        let words = &mut Words(words.filter(|word| !word.is_empty()).map(current_name).collect());
+        let words = &mut Words(words.filter(|word| !word.is_empty()).collect());
         // Plans up to version 0.6.0 have one more field.
         if let Some(place) = words.0.iter().position(|word| *word == "sync") {
             words.0.drain(place..words.0.len().min(place + 2));
@@ -62,15 +62,6 @@ impl FromStr for Plan {
             has_commands,
             has_editors,
         })
-    }
-}
-
-/// Plans of version 0.1.0 have other names for two fields.
-fn current_name(word: &str) -> &str {
-    match word {
-        "weather" => "profile",
-        "luck" => "seed",
-        _ => word,
     }
 }
 

@@ -56,14 +56,6 @@ fn a_printed_plan_reads_back_unchanged() {
 }
 
 #[test]
-fn a_plan_with_the_former_names_opens() {
-    let text = Plan::of(1).to_string();
-    let former = text.replace("profile:", "weather:").replace(", seed:", ", luck:");
-    assert_ne!(former, text);
-    assert_eq!(former.parse::<Plan>().unwrap().to_string(), text);
-}
-
-#[test]
 fn a_mistyped_plan_is_an_error_that_names_the_word() {
     let text = Plan::of(1).to_string().replace("workers", "wrokers");
     assert!(text.parse::<Plan>().unwrap_err().contains("wrokers"));

@@ -133,7 +133,6 @@ fn edit(
     absent: Vec<String>,
 ) -> Result<(), Failure> {
     body["dry_run"] = json!(true);
-    // A router of an earlier release refuses this field.
     if args.cold {
         body["how"] = json!("cold");
     }
@@ -368,11 +367,7 @@ fn await_rest(
 
 pub(super) fn confirm(session: &Session, args: &args::Confirm) -> Result<(), Failure> {
     let change: Change = read(&session.get("/change")?)?;
-    // Routers of early releases have no checks.
-    let report: Report = session
-        .get("/checks")
-        .and_then(|report| read(&report))
-        .unwrap_or_default();
+    let report: Report = read(&session.get("/checks")?)?;
     let strangers = if args.cold {
         String::new()
     } else {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_api::key_text;
 use admin_api::keys::{Deletion, Inspection};
 use admin_api::pending::Invalidations;
 use host::clock;
@@ -20,22 +19,8 @@ const POLL: Duration = Duration::from_millis(100);
 const SAVED_TIMEOUT: Duration = Duration::from_secs(5);
 const UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes the escapes out of a key where it needs none. Routers of earlier releases write them, but read none.
-fn plain(text: &str) -> String {
-    match String::from_utf8(key_text::read(text)) {
-        Ok(plain)
-            if plain
-                .chars()
-                .all(|letter| letter != '\\' && !letter.is_whitespace()) =>
-        {
-            plain
-        }
-        _ => text.to_owned(),
-    }
-}
-
 pub(super) fn inspect(session: &Session, args: &args::Key) -> Result<(), Failure> {
-    let answer = session.post("/keys/inspect", &json!({"key": plain(&args.key)}))?;
+    let answer = session.post("/keys/inspect", &json!({"key": args.key}))?;
     session.result(&answer, &key::text(&read(&answer)?));
     Ok(())
 }
@@ -48,7 +33,7 @@ pub(super) fn delete(session: &Session, args: &args::Delete) -> Result<(), Failu
 }
 
 fn delete_keys(session: &Session, args: &args::Delete) -> Result<(), Failure> {
-    let request = |path, key: &String| session.post(path, &json!({"key": plain(key)}));
+    let request = |path, key: &String| session.post(path, &json!({"key": key}));
     // The router refuses an invalid key here, before any is deleted.
     let before = args.keys.iter().map(|key| read(&request("/keys/inspect", key)?));
     let before: Vec<Inspection> = before.collect::<Result<_, _>>()?;
@@ -69,7 +54,7 @@ fn delete_keys(session: &Session, args: &args::Delete) -> Result<(), Failure> {
 fn delete_prefix(session: &Session, prefix: &str, args: &args::Delete) -> Result<(), Failure> {
     delete::check(prefix).map_err(Failure::Input)?;
     let request = |dry_run| {
-        let body = json!({"prefix": plain(prefix), "dry_run": dry_run});
+        let body = json!({"prefix": prefix, "dry_run": dry_run});
         let mut answer = session.post("/keys/delete", &body);
         for _ in 0..RETRIES {
             if let Err(Failure::Unavailable(_)) = answer {

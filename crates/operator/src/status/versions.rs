@@ -23,13 +23,6 @@ pub(super) fn summary(cluster: &Overview) -> Option<String> {
         let versions = running.map(|server| (server.name.as_str(), &server.version));
         parts.extend(of_program(program, versions));
     }
-    // Only a router of the first release reports the memory of a server without its program.
-    if servers
-        .clone()
-        .any(|server| server.limit_bytes.is_some() && server.program.is_none())
-    {
-        parts.push("only a newer router knows those of the servers".to_owned());
-    }
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
@@ -70,16 +63,6 @@ mod tests {
         let silent = json!({"name": "silent", "error": "refused"});
         let pool = json!({"servers": Vec::from_iter(servers.chain([silent]))});
         super::summary(&from_value(json!({"routers": Vec::from_iter(routers), "pools": [pool]})).unwrap())
-    }
-
-    #[test]
-    fn an_old_router_is_said_not_to_know_the_versions_of_servers() {
-        let cluster = json!({"pools": [{"servers": [{"name": "a", "limit_bytes": 64}]}]});
-        assert!(
-            super::summary(&from_value(cluster).unwrap())
-                .unwrap()
-                .contains("newer router")
-        );
     }
 
     #[test]

@@ -223,12 +223,8 @@ async fn excerpts(admin: &Admin, recorder: &Recorder, pool: &str) -> Result<Vec<
     );
     for (other, answer) in others.iter().zip(ask_all(&others, &path).await) {
         let name = &other.record.name;
-        let answer = match answer {
-            Ok(answer) => answer,
-            // A router of 0.5.0 has no log. The requests of the others stand for its own.
-            Err(why) if why.is_unknown_path() => continue,
-            Err(why) => return Err(format!("the router {name} does not report its requests: {why}")),
-        };
+        let answer =
+            answer.map_err(|why| format!("the router {name} does not report its requests: {why}"))?;
         let bytes = answer["base64"]
             .as_str()
             .and_then(|text| BASE64_STANDARD.decode(text).ok());
