@@ -129,7 +129,7 @@ impl Registry {
     /// Returns the random id of this node process, by which routers detect a restart. `draw` generates it on
     /// first use.
     pub(crate) fn own_run(&self, draw: impl FnOnce() -> u64) -> u64 {
-        // The id is saved with the items. Its highest bit tells it from the time that earlier releases saved there.
+        // The id is saved with the items. Its highest bit tells it from the time that images without an id have there.
         *self.0.lock().own_run.get_or_insert_with(|| draw() | 1 << 63)
     }
 }

@@ -15,8 +15,8 @@
 //! A refused write repairs the servers that lack the item with a `Copy`. Its own turn is not enough for that: the turn
 //! can expire unnoticed, and the repair would then bring back what a delete is removing.
 //!
-//! Each add either *reserves* its key, with placeholders behind its requests for the lease, or does not. Routers of
-//! 0.4.0 never do, and are otherwise the same, so every run includes them.
+//! Each add either *reserves* its key, with placeholders behind its requests for the lease, or does not. Every run
+//! includes both.
 //!
 //! `rustc -O --edition 2021 writes.rs && ./writes [--ops 3] [--servers 3] [--trace]`
 

@@ -40,7 +40,7 @@ pub(crate) struct Identity {
     /// Whether the node restored saved items at startup.
     pub(crate) is_restored: bool,
     pub(crate) savers: Savers,
-    /// When the contents began empty, in Unix milliseconds. `None` if an earlier release has saved them.
+    /// When the contents began empty, in Unix milliseconds. `None` if their stamp file does not say.
     pub(crate) began_unix_ms: Option<u64>,
 }
 
@@ -101,7 +101,7 @@ impl Directory {
                 Err(_unclean) => Files::Unsaved,
             },
             Self::Flash(path) => match flash::saved_mark(path) {
-                // Earlier releases wrote the shutdown time, not a random number, as the marker of the saved
+                // Without a stamp file, the shutdown time and not a random number is the marker of the saved
                 // flash index.
                 Some(mark) if u32::try_from(mark).is_ok() => Files::Saved {
                     fingerprint: mark,
@@ -340,7 +340,7 @@ pub(crate) fn open<E: From<PersistError> + From<FolderError>>(
     let (began_unix_ms, savers) = match (saved_by, stamp) {
         (Some(run), Some(stamp)) => (stamp.began_unix_ms, stamp.savers.after(run)),
         (Some(run), None) => (None, Savers::default().after(run)),
-        // Items of a release without contents ids are older than their new id.
+        // Items that were saved without a contents id are older than their new id.
         (None, _) => ((!is_restored).then(unix_ms), Savers::default()),
     };
     let identity = Identity {

@@ -58,7 +58,7 @@ pub(super) struct Stamp {
 /// The record that a clean shutdown leaves in the stamp file of each directory to which it saved items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
-    /// A fingerprint of the saved files. It detects that an earlier release has replaced them without updating
+    /// A fingerprint of the saved files. It detects that a build without stamps has replaced them without updating
     /// the stamp file.
     pub(super) fingerprint: u64,
     /// This directory's index in `stop.folders`, the list of directories that were saved together.
@@ -89,7 +89,7 @@ pub(super) struct Stop {
 struct Sealed {
     format: u32,
     checksum: u64,
-    /// The time and a checksum of its own, because earlier releases check `stamp` as they know it.
+    /// The time and a checksum of its own, because the checksum of `stamp` does not cover it in format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     began: Option<(u64, u64)>,
     /// Likewise with a checksum of their own.

@@ -93,7 +93,7 @@ pub(super) fn find(directory: &Directory, id: Option<u64>) -> Option<PathBuf> {
     markers(directory).find(|marker| id.is_none() || read_id(marker) != id)
 }
 
-/// Returns a marker that was written after `saved_unix`. An earlier release saves no id, but after a rollback its
+/// Returns a marker that was written after `saved_unix`. A build without stamps saves no id, but after a rollback its
 /// items are newer than the marker.
 pub(super) fn find_later(directory: &Directory, saved_unix: u64) -> Option<PathBuf> {
     let saved_file = match directory {

@@ -17,7 +17,7 @@ pub(super) enum Found {
     /// A node has used the directory but left no saved items: it crashed, or its shutdown did not save this
     /// directory.
     Used(Option<(u64, u64)>),
-    /// The directory has items saved by an earlier release that wrote no stamp file. The value is the time of that
+    /// The directory has items that were saved without a stamp file. The value is the time of that
     /// shutdown.
     Unstamped(Option<u64>),
     Stamped {
@@ -92,7 +92,7 @@ pub(super) enum Trust {
     Nothing,
     /// No saved items are restored, because a node may have changed or deleted items after they were saved.
     Doubt(Doubt),
-    /// Restore the items that an earlier release saved without a stamp file.
+    /// Restore the items that were saved without a stamp file.
     Unstamped,
     /// Restore the items that this clean shutdown saved.
     Stop { id: u64, generation: u64, stop: Stop },

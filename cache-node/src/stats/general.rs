@@ -178,7 +178,7 @@ fn items(node: &Node, store: &StoreCounters, lines: &mut Lines<'_>) {
         .line("bytes", store.item_bytes)
         .line("curr_items", node.items())
         .line("total_items", store.items_stored)
-        // memcached has it only in `stats slabs`. Routers read it here, also those of earlier releases.
+        // memcached has it only in `stats slabs`. Routers read it here.
         .line("total_malloced", store.used_bytes)
         .zeros("slab_global_page_pool");
     fields!(lines, store; expired_unfetched evicted_unfetched);

@@ -121,7 +121,7 @@ impl Store {
         });
     }
 
-    /// Tells the flash tier which of its items are also in memory. A flash index saved by an earlier release
+    /// Tells the flash tier which of its items are also in memory. A flash index of format 1
     /// lacks this information.
     pub(crate) fn note_copies(&self, now: Seconds) {
         let Some(tier) = &self.tier else { return };

@@ -37,7 +37,7 @@ pub struct Change {
     pub copies: BTreeMap<String, Copies>,
     pub differing_lists: Vec<String>,
     pub unlike_configuration: Vec<String>,
-    /// How each of these pools differs. Earlier releases do not say.
+    /// How each of these pools differs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unwritten: BTreeMap<String, Unwritten>,
     #[serde(flatten)]
@@ -162,7 +162,7 @@ pub struct Cluster {
     /// The admin address of the other router that is the coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coordinating_router: Option<String>,
-    /// The router that has the coordinator's role. `None` with etcd, Kubernetes or a coordinator of an earlier release.
+    /// The router that has the coordinator's role. `None` with etcd or Kubernetes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coordinator: Option<Coordinator>,
     /// The name of a router that uses the same servers under another coordinator.

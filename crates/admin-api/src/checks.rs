@@ -124,7 +124,7 @@ pub struct Report {
     pub hits_per_second: f64,
     pub misses_per_second: f64,
     pub errors_per_second: f64,
-    /// The misses per second by reason. A router of an earlier release reports none.
+    /// The misses per second by reason.
     pub miss_reasons: miss_reason::ByReason,
     /// What is known of these misses beyond their reasons, as in [`crate::misses::Misses::causes_per_second`].
     pub miss_causes: BTreeMap<String, f64>,
@@ -143,7 +143,6 @@ pub struct Report {
     pub unknown_contents: Vec<String>,
     /// The routers that run 0.5.0 or older.
     pub routers_too_old: Vec<String>,
-    /// `None` from a router of an earlier release.
     pub unkept_promises: Option<Vec<crate::promises::Unkept>>,
     /// Whether a router has ended while failover pools held its values, so that each write also deletes its key there.
     pub has_orphans_in_failover: bool,

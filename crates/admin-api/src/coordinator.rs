@@ -11,7 +11,7 @@ pub struct Role {
     pub router: String,
     pub name: String,
     pub address: Option<String>,
-    /// `None` if the router has found no cluster, or if its coordinator is of an earlier release.
+    /// `None` if the router has found no cluster.
     pub coordinator: Option<Coordinator>,
     pub is_coordinator: bool,
     /// Whether the router is the coordinator, or its last request to the coordinator has succeeded.

@@ -29,7 +29,7 @@ pub struct Pool {
     pub items: f64,
     pub reads_per_second: f64,
     pub hit_rate: f64,
-    /// The number of reads on which these two rest. 0.5.0 does not say.
+    /// The number of reads on which these two rest.
     pub counted_reads: Option<f64>,
     /// The evictions of all servers, divided by the replication factor.
     pub evictions_per_second: f64,
@@ -42,7 +42,7 @@ pub struct Pool {
     pub no_rows: Option<String>,
     /// Pairs of a multiple of the memory and its hit rate, in ascending order.
     pub by_memory: Vec<(f64, f64)>,
-    /// The range of each of these hit rates. 0.5.0 has none.
+    /// The range of each of these hit rates.
     pub ranges_by_memory: Vec<[f64; 2]>,
 }
 
@@ -71,7 +71,7 @@ impl Pool {
 pub struct Row {
     pub change: Change,
     pub hit_rate: f64,
-    /// The lowest and the highest hit rate that the evidence allows. 0.5.0 has none.
+    /// The lowest and the highest hit rate that the evidence allows.
     pub range: Option<[f64; 2]>,
 }
 

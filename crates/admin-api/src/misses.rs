@@ -43,7 +43,7 @@ pub struct Event {
     pub times: u32,
     /// `None` for an event that cannot remove items.
     pub price: Option<Price>,
-    /// What an event with a price has hit. Earlier releases do not say, and a router's restart forgets it.
+    /// What an event with a price has hit. A router's restart forgets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<About>,
     #[serde(flatten)]

@@ -30,8 +30,8 @@ use crate::server::Weight;
 
 /// The format version of the resize records that this release writes.
 pub const FORMAT: u32 = 1;
-/// The record format for a pool that is resized at the same time as another pool. Earlier releases support
-/// only one resize at a time. They cannot read this format and wait until the resize is over.
+/// The record format for a pool that is resized at the same time as another pool. It has the fields of
+/// format 1, and is the highest one that a router of 0.6.0 reads.
 pub const FORMAT_OF_SEVERAL: u32 = 2;
 /// How long a placeholder on a key that is being copied lasts. Placeholders expire because the router that holds one may
 /// have died.
@@ -81,7 +81,7 @@ pub struct Server {
     pub weight: Weight,
 }
 
-/// Ends the `cause` of a change that was cut short. Routers of earlier releases keep that field when they write.
+/// Ends the `cause` of a change that was cut short. Stored records and routers of 0.6.0 spell it so.
 const CUT_SHORT: &str = " (cut short)";
 /// Is added to the `cause` of a change that copies from a server without a key list.
 const ON_DEMAND: &str = " (only keys in use)";
@@ -147,8 +147,8 @@ pub struct ResizeRecord {
     /// data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unproven: BTreeSet<String>,
-    /// The earlier server lists, which show what stale keys each server may hold. Older releases drop this
-    /// field when they write the record, and any key may then be stale.
+    /// The earlier server lists, which show what stale keys each server may hold. A stored record can lack
+    /// them, and any key may then be stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Former>,
     /// What requested the change, such as `POST /topology`.

@@ -92,8 +92,8 @@ fn latest(round: &Round<'_>, pool: &str) -> u64 {
     stored.max(granted).unwrap_or(0)
 }
 
-/// Removes a request whose write was held up in the network until a newer one was granted. Requests of earlier
-/// releases have no time.
+/// Removes a request whose write was held up in the network until a newer one was granted. A stored request
+/// can lack its time.
 pub(crate) fn drop_late(round: &mut Round<'_>, pool: &str, record: &PoolRecord) {
     let is_late =
         |desired: &&Seen<DesiredState>| (1..record.wanted_unix_ms).contains(&desired.record.unix_ms);
@@ -204,7 +204,7 @@ pub(crate) fn discover(round: &mut Round<'_>) {
         // A server that was told to leave is still discovered for a while.
         let is_early = ring.record.found.is_none()
             && !round.has_lasted(format!("left/{name}/{}", ring.record.epoch), LEAVE_MAX);
-        // Records of earlier releases have no zones.
+        // A stored record can lack the zones.
         let lacks_zones = pool.servers == ring.record.new
             && ring.record.phase == Phase::Steady
             && stored.is_none()

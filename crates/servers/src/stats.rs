@@ -10,7 +10,7 @@ use crate::process::Process;
 
 /// What a server reports in `stats`.
 ///
-/// memcached, proxies and earlier releases of `cache-node` each leave out some lines. A number that is missing or
+/// memcached and proxies each leave out some lines. A number that is missing or
 /// malformed is `None` if a reader tells that from 0, and otherwise 0. The default is a reply without lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
@@ -18,7 +18,7 @@ pub struct ServerStats {
     pub process: Process,
     /// memcached's version. A `cache-node` and a router report such a number too.
     pub version: Option<String>,
-    /// The first release of `cache-node` lacks it.
+    /// memcached lacks it.
     pub hearth_version: Option<String>,
     /// Whether it reports `hearth_ghost_hits`, as each release of `cache-node` does.
     pub counts_ghost_hits: bool,
@@ -82,7 +82,7 @@ pub struct ServerStats {
 
     /// The run of the `cache-node` that has saved the restored items.
     pub saved_by: Option<String>,
-    /// The last such runs, newest first, with commas between them. Earlier releases report only `saved_by`.
+    /// The last such runs, newest first, with commas between them.
     pub savers: Option<String>,
     /// How long ago the restored contents began empty.
     pub contents_age_ms: Option<u64>,

@@ -36,7 +36,7 @@ pub(super) struct Placement {
 impl Placement {
     pub(super) fn of(view: &PoolView, deployment: Deployment) -> Self {
         let kind = view.hash_name();
-        // In a cluster, leave out the hash's settings, because routers of older releases compare only the
+        // In a cluster, leave out the hash's settings, because routers of 0.6.0 compare only the
         // hash's name.
         let settings = if deployment.has_peers {
             None

@@ -1,8 +1,7 @@
 //! The state file, in which a router saves its pool records and recent configurations so that it can resume
 //! after a restart.
 //!
-//! Earlier releases read only the field `configurations`, and drop the field `record` when they write the
-//! file.
+//! A stored file can have the field `configurations` alone, without `record`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -49,7 +48,7 @@ pub(super) struct SavedRecord {
     pub source: String,
     /// The router's own configuration, including the server lists set through the admin API.
     pub own: Value,
-    /// The server lists of the configuration file or command line. Earlier releases did not save them.
+    /// The server lists of the configuration file or command line. A stored file can lack them.
     #[serde(default)]
     pub written_lists: WrittenLists,
     pub shape: Shape,

@@ -278,7 +278,7 @@ impl Database {
         }
     }
 
-    /// Takes the keys whose second delete a router of an earlier release has left in the state directory.
+    /// Takes the keys whose second delete is stored in `database.keys` of the state directory.
     async fn left_keys(&self, Folder { path, disk }: &Folder) -> Keys {
         let file = path.join("database.keys");
         let wanted = file.clone();

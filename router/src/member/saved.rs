@@ -18,7 +18,7 @@ const FORMAT: u32 = 1;
 pub(super) struct Saved {
     format: u32,
     pub id: String,
-    /// The admin address and the host name with which it has last served. Release 0.4.0 saves no name.
+    /// The admin address and the host name with which it has last served. A stored file can lack the name.
     pub admin: SocketAddr,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,

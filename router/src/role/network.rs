@@ -17,7 +17,7 @@ pub(super) const ASK_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Unanswered {
-    /// The router has no such path: it is of an earlier release, or uses etcd or Kubernetes.
+    /// The router has no such path: it uses etcd, Kubernetes or no coordinator.
     NoRole,
     Failed(String),
 }

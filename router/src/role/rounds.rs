@@ -276,7 +276,7 @@ impl Role {
                 Some(Step::Found) => self.take_over(heard, written).await,
                 Some(Step::Promote) => {
                     self.end_order();
-                    // The operator restarts the routers of earlier releases next, so they are no obstacle.
+                    // The operator restarts the routers without a part in the role next, so they are no obstacle.
                     let (how, _) = role::promotion(&self.own().report, heard);
                     if !matches!(&how, Promotion::HandOver(via) if self.take_from(via, written).await.is_ok())
                     {

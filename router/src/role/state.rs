@@ -180,7 +180,7 @@ impl Role {
         }
         saved.routers.doubt(clock::unix().as_secs());
         let table_file = TableFile::new(&setup.disk, directory);
-        // Earlier releases keep a store without a claim.
+        // A directory without `coordinator.json` has a store and no claim.
         let has_store =
             saved.held.is_some() || saved.claim.is_none() && setup.named.is_empty() && order.is_none();
         let mut held = Holdings::default();

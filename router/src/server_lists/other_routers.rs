@@ -11,7 +11,7 @@
 //! `LIST`, `POOL` and `SERVERS` are hashes of the whole server list, of a pool's name and of that pool's
 //! servers. Each router keeps the others' lines when it writes its own.
 //!
-//! Two entries look like pools, so that earlier releases keep them. `0=PROCESS` has a hash of the name under which a
+//! Two entries look like pools, as in the lines of 0.6.0. `0=PROCESS` has a hash of the name under which a
 //! coordinator lists the router, or 0 without a coordinator. `1=1` says that the line came through another router.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,7 @@ pub(crate) fn fingerprint(text: &str) -> u64 {
 pub(crate) struct Line {
     pub router: String,
     pub unix: u64,
-    /// `None` in the line of an earlier release.
+    /// `None` if the line lacks that entry.
     pub process: Option<u64>,
     /// Whether the router is a client of another one, and not of the server that has the line.
     pub is_forwarded: bool,

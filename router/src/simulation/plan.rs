@@ -118,7 +118,7 @@ pub(super) struct Cluster {
     pub idle_router: Option<usize>,
     /// Whether the routers run with `--set-errors miss`. No seed chooses it.
     pub hides_errors: bool,
-    /// Whether the servers show that they stage writes, if they are nodes. Otherwise they stand for an earlier release.
+    /// Whether the servers show that they stage writes, if they are nodes. Otherwise they act as with `-M` or `-X`.
     pub stages: bool,
 }
 

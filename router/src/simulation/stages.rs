@@ -6,7 +6,7 @@ use std::fmt;
 use host::simulation::Dice;
 use protocol::internal::stage::Answer;
 
-/// Whether the servers of this seed stage writes. Three in four do. The others stand for an earlier release.
+/// Whether the servers of this seed stage writes. Three in four do. The others stand for nodes with `-M` or `-X`.
 pub(super) fn are_in_seed(seed: u64) -> bool {
     !Dice(seed ^ 0x57A6E).one_in(4)
 }

@@ -123,7 +123,7 @@ fn a_name_of_memcached_stands_only_in_the_groups_where_memcached_has_it() {
                     }
                 });
                 assert!(answered.len() >= 5, "{what}: {answered:?}");
-                // Routers of earlier releases read it in the plain group.
+                // Routers read it in the plain group.
                 places.entry("total_malloced".to_owned()).or_default().remove("");
                 places.retain(|name, groups| known.get(name).is_some_and(|known| !groups.is_subset(known)));
                 assert_eq!(places, BTreeMap::new(), "{what}");

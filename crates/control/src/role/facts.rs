@@ -83,7 +83,7 @@ pub struct Report {
     pub servers: BTreeSet<String>,
     /// The admin addresses of the other routers.
     pub routers: BTreeSet<String>,
-    /// Set if the router is a part of `hearth serve`, from release 0.5.0 on.
+    /// Set if the router is a part of `hearth serve`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub presence: Option<Presence>,
 }
@@ -150,7 +150,7 @@ pub struct Post {
     pub routers: BTreeSet<String>,
 }
 
-/// An item of another format does not parse, so routers ignore it. 0.4.0 writes the first one without this field.
+/// An item of another format does not parse, so routers ignore it. An item without this field has the first one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum PostFormat {
     #[default]
@@ -239,8 +239,8 @@ pub struct Answer {
 pub struct Heard {
     /// The answers of the other routers with the same `--cluster`.
     pub answers: Vec<Answer>,
-    /// The addresses of routers that have no part in the role: those of earlier releases, and of other clusters. The
-    /// value is whether `--coordinator` names the address.
+    /// The addresses of routers that have no part in the role: those that lack its admin path, and those of other
+    /// clusters. The value is whether `--coordinator` names the address.
     pub without_role: Vec<(String, bool)>,
     pub posted: Vec<Claim>,
     /// Whether all who were asked have answered, or have had their time.

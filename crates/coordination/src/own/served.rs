@@ -51,7 +51,7 @@ pub fn routes(store: Arc<dyn Store>) -> Router {
 pub(crate) mod by_term {
     use super::{Arc, Router, Store, get, open_session, post, read, renew, swap, watch};
 
-    /// Returns the store for a router that follows the term with this digest. Earlier releases name no term.
+    /// Returns the store for a router that follows the term with this digest. One that follows none names none.
     pub type StoreOfTerm = Arc<dyn Fn(Option<String>) -> Arc<dyn Store> + Send + Sync>;
 
     pub fn routes_by_term(stores: StoreOfTerm) -> Router {

@@ -83,7 +83,7 @@ pub(crate) struct LateWrites {
     pub connection: Option<ConnectionName>,
     /// The keys of the timed-out writes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
-    /// Whether the keys are only [held](crate::holds). Releases up to 0.5.0 take them for timed-out writes.
+    /// Whether the keys are only [held](crate::holds).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_hold: bool,
 }
@@ -106,7 +106,7 @@ pub(crate) struct Notice {
     pub reaches: bool,
     /// The keys of the announcing router's oldest pending deletes. The empty key stands for all keys.
     pub keys: BTreeSet<Text>,
-    /// The sequence number of the first pending delete. Routers before 0.3.0 do not send it.
+    /// The sequence number of the first pending delete. A stored statement can lack it.
     pub first: Option<u64>,
     /// The sequence number of the last pending delete in `keys`.
     pub upto: u64,
@@ -155,7 +155,7 @@ impl Report {
 pub(crate) struct Statement {
     /// The id in the router's `--state` directory, which its next process has too. Empty without a directory.
     pub router: String,
-    /// The [position](crate::pending::position) of that directory when this process started. Releases up to 0.4.0 have none.
+    /// The [position](crate::pending::position) of that directory when this process started, if it is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found_position: Option<u64>,
     /// The position that the directory has reached since, while a notice blocks a whole server.

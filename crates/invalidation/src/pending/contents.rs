@@ -71,7 +71,7 @@ impl Identity {
 pub(crate) struct Sighting {
     pub identity: Identity,
     pub is_restored: bool,
-    /// The runs of the last `cache-node` processes that saved the contents, newest first. Earlier releases name one.
+    /// The runs of the last `cache-node` processes that saved the contents, newest first.
     pub savers: Vec<String>,
     pub uptime_seconds: u64,
     /// How long ago the restored contents of a `cache-node` began empty.

@@ -4,7 +4,7 @@
 //! config region /other/region/     OK          the prefix of the following requests, which must not leave the region
 //! delete user:1                    DELETED
 //! ```
-//! mcrouter and earlier releases lack the first command. They get the prefix inside each key, if it fits.
+//! mcrouter lacks the first command. It gets the prefix inside each key, if it fits.
 
 use std::collections::VecDeque;
 

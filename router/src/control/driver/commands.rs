@@ -530,7 +530,7 @@ impl Driver {
 }
 
 /// Returns a fingerprint of a pool's configured servers and their zones. For a pool without zones, it equals
-/// the fingerprint that earlier releases computed.
+/// that of the servers alone, as in stored records and at routers of 0.6.0.
 fn edition(pool: &Pool) -> String {
     match pool.spread.zones.is_empty() {
         true => fingerprint(&pool.servers),

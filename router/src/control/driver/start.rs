@@ -298,7 +298,7 @@ impl Driver {
         }
     }
 
-    /// Works out which servers may hold stale keys from a state file of an earlier release, which contains only
+    /// Works out which servers may hold stale keys from a state file without `record`, which contains only
     /// past configurations.
     fn mark_earlier_configurations(&mut self) {
         let mut clean_ups = PendingCleanUps::default();

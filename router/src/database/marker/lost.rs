@@ -10,7 +10,7 @@ use super::{Connection, Deleter, LISTED_MAX, Marker, Millis, Miss, State, Terms}
 pub(crate) struct Birth(pub u32);
 
 impl Birth {
-    /// A router of an earlier release has changed the marker.
+    /// The stored marker lacks the sign, so its writer is unknown.
     pub(crate) const UNKNOWN: Self = Self(0);
 
     /// Whether the server still has the marker of this birth. `found` is that of the marker that it has.

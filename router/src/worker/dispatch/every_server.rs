@@ -211,7 +211,7 @@ impl Route for ToRouter {
     }
 
     fn task(self: Rc<Self>, _tried: Tried, request: Rc<OwnedRequest>, cx: TaskContext) -> Answer {
-        // An earlier release answers with an error, which must not count as that of a client's request.
+        // Another kind of proxy answers with an error, which must not count as that of a client's request.
         let _unread = cx.ask(&self.route, &Rc::new(self.reach.notice()));
         Box::pin(cx.ask(&self.route, &request))
     }

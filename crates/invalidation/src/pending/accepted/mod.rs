@@ -128,7 +128,7 @@ impl Accepted {
                     ..
                 },
             ) if id == same => {
-                // Each process adds two generations. An earlier release has not kept the list of its savers.
+                // Each process adds two generations. A stored stamp file can lack the list of its savers.
                 let is_list_cut =
                     seen.savers.len() < SAVERS_MAX && *now > generation + 2 * seen.savers.len() as u64;
                 now > generation && (seen.savers.contains(run) || is_list_cut && !self.has_forked)

@@ -1,4 +1,4 @@
-//! The 8 bytes in front of a stored marker. Routers of earlier releases fill them all at random.
+//! The 8 bytes in front of a stored marker. A marker without the sign has random bytes there.
 //!
 //! | bits | content |
 //! |---|---|

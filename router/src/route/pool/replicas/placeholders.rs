@@ -165,7 +165,7 @@ pub(super) async fn delete<'m>(
 }
 
 /// Removes what another request has put in the place of a placeholder, unless it is the leader's value. That request may
-/// come from an earlier release, which takes no leases, or its lease may have ended.
+/// come from a client that bypasses the routers, or its lease may have ended.
 ///
 /// A `leader` that has failed is `None`. Claims then stay, because they make other writes wait for a set.
 pub(super) async fn remove_foreign<'m>(

@@ -416,7 +416,7 @@ impl<'m> Write<'m, '_> {
             let is_placed = self.placed.iter().any(|placed| placed.member.is(member));
             !(is_placed || self.missed.has(member) || member.is(leader) && spares_leader)
         };
-        // Markers and the writes of earlier releases take no lease. They are decided at the first owner.
+        // Markers take no lease. They are decided at the first owner.
         let guarded = seen
             .first()
             .filter(|(first, held)| whom != Whom::Everyone && held.is_absent() && is_open(first));
