@@ -251,9 +251,10 @@ fn the_page_of_metrics_has_those_that_are_served() {
     assert_page("metrics", &text);
 }
 
-/// The pages for users that people write, with their text. The list of former names has tests of its own.
+/// The pages for users that people write, with their text. The changelog is left out, because it names what was
+/// removed. The list of former names has tests of its own.
 fn written_pages() -> Vec<(PathBuf, String)> {
-    let mut all = vec![root().join("README.md"), root().join("CHANGELOG.md")];
+    let mut all = vec![root().join("README.md")];
     for directory in ["start", "operate", "reference", "how-it-works", "../ops/runbook"] {
         pages(&root().join("docs").join(directory), &mut all);
     }
