@@ -80,8 +80,9 @@ impl AccessArgs {
         });
         let login = self.login.as_ref().map(|path| {
             let wrong = |why: &dyn std::fmt::Display| format!("--login {}: {why}", path.display());
-            let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
-            let mut lines = text.trim_start_matches('\u{feff}').lines();
+            let text = service::secret_file::text(path).map_err(|error| wrong(&error))?;
+            let text = String::from_utf8(text).map_err(|error| wrong(&error))?;
+            let mut lines = text.lines();
             let first = lines.find(|line| !line.trim().is_empty() && !line.starts_with('#'));
             let pair = first.and_then(|line| line.split_once(':'));
             let (user, password) = pair.ok_or_else(|| wrong(&"expected a line `user:password`"))?;

@@ -4,9 +4,11 @@
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
-/// Number of leading bytes used to detect the encoding.
-const START: usize = 16;
-const UTF8_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
+use encoding_rs::UTF_8;
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+/// The length of the longest byte-order mark.
+const MARK_BYTES_MAX: usize = 3;
 
 /// Reads a text file of at most `max` bytes.
 ///
@@ -41,8 +43,6 @@ pub(crate) fn lower_first(title: &str) -> String {
 
 /// A reader with its already consumed first bytes put back in front.
 pub(crate) type Peeked<R> = io::Chain<Cursor<Vec<u8>>, R>;
-/// A byte order: the function that combines two bytes into a UTF-16 code unit.
-type Order = fn([u8; 2]) -> u16;
 
 /// Returns up to `len` leading bytes, and a reader that still yields the whole input.
 pub(crate) fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>, Peeked<R>)> {
@@ -56,81 +56,17 @@ pub(crate) fn peek<R: BufRead>(mut source: R, len: usize) -> io::Result<(Vec<u8>
 /// # Errors
 /// The source cannot be read.
 pub(crate) fn utf8<'a>(source: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
-    let (start, mut source) = peek(source, START)?;
-    let alternates = |zero: usize| {
-        start.len() >= 4
-            && start.iter().enumerate().all(|(at, byte)| {
-                if at % 2 == zero {
-                    *byte == 0
-                } else {
-                    byte.is_ascii() && *byte > 0
-                }
-            })
-    };
-    let (mark, order): (usize, Option<Order>) = match &start[..] {
-        [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes)),
-        [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes)),
-        _ if start.starts_with(&UTF8_MARK) => (UTF8_MARK.len(), None),
-        _ if alternates(1) => (0, Some(u16::from_le_bytes)),
-        _ if alternates(0) => (0, Some(u16::from_be_bytes)),
-        _ => (0, None),
-    };
-    source.consume(mark);
-    Ok(match order {
-        None => Box::new(source),
-        Some(order) => Box::new(BufReader::new(FromUtf16 {
-            source,
-            order,
-            high: None,
-            out: Vec::new(),
-            given: 0,
-        })),
-    })
-}
-
-struct FromUtf16<R> {
-    source: R,
-    order: Order,
-    /// A high surrogate whose low surrogate has not been read yet.
-    high: Option<u16>,
-    out: Vec<u8>,
-    /// Number of converted bytes in `out` that the caller has already read.
-    given: usize,
-}
-
-impl<R: BufRead> FromUtf16<R> {
-    /// Converts the next block of UTF-16 input into `out`. An empty `out` means end of input.
-    fn refill(&mut self) -> io::Result<()> {
-        let mut bytes = Vec::with_capacity(8192);
-        self.source.by_ref().take(8192).read_to_end(&mut bytes)?;
-        let pairs = bytes.chunks_exact(2);
-        if !pairs.remainder().is_empty() {
-            return Err(io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                "the text ends within a character",
-            ));
-        }
-        let is_last = bytes.is_empty();
-        let mut units: Vec<u16> = self.high.take().into_iter().collect();
-        units.extend(pairs.map(|pair| (self.order)([pair[0], pair[1]])));
-        if !is_last && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {
-            self.high = units.pop();
-        }
-        self.out = String::from_utf16_lossy(&units).into_bytes();
-        self.given = 0;
-        Ok(())
+    let (start, mut source) = peek(source, MARK_BYTES_MAX)?;
+    let (encoding, mark_bytes) = service::text_file::encoding(&start);
+    source.consume(mark_bytes);
+    // Keys may be any bytes, so UTF-8 is not validated.
+    if encoding == UTF_8 {
+        return Ok(Box::new(source));
     }
-}
-
-impl<R: BufRead> Read for FromUtf16<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.out.len() {
-            self.refill()?;
-        }
-        let read = (&self.out[self.given..]).read(buffer)?;
-        self.given += read;
-        Ok(read)
-    }
+    let decoded = DecodeReaderBytesBuilder::new()
+        .encoding(Some(encoding))
+        .build(source);
+    Ok(Box::new(BufReader::new(decoded)))
 }
 
 #[cfg(test)]

@@ -232,7 +232,7 @@ impl Rules {
     /// Returns the first mistake in the text, with its line number if known.
     pub fn parse(text: &str) -> Result<Self, RulesError> {
         let wrong = |why: String| Err(RulesError::Text(why));
-        let file: RulesFile = match toml::from_str(text.strip_prefix('\u{feff}').unwrap_or(text)) {
+        let file: RulesFile = match toml::from_str(text) {
             Ok(file) => file,
             Err(error) => {
                 let before = error.span().and_then(|span| text.get(..span.start));

@@ -91,7 +91,6 @@ impl Login {
 
 /// The commands that log in as the users of a file. Only its first line must be valid.
 fn commands(file: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-    let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let mut lines = lines.filter(|line| !line.is_empty());
     let first = command(lines.next().unwrap_or_default())?;
@@ -137,7 +136,7 @@ mod tests {
 
     #[test]
     fn the_users_of_the_file_log_in_in_turn() {
-        for file in ["app:se:c ret", "\u{feff}\r\napp:se:c ret\r\nother:x\r\n"] {
+        for file in ["app:se:c ret", "\r\napp:se:c ret\r\nother:x\r\n"] {
             let commands = commands(file.as_bytes()).unwrap();
             assert_eq!(commands[0], b"set login 0 -1 12\r\napp se:c ret\r\n", "{file:?}");
             assert_eq!(commands.len(), 1 + file.matches("other").count());

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use encoding_rs::{Encoding, UTF_8};
+
 use crate::text_file::{self, TextError};
 
 /// The size limit of these files. A system's whole bundle of CA certificates takes about 250 KiB.
@@ -25,17 +27,22 @@ pub fn bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a file as [`text_file::read`] does. A file that is no valid text stays as it is, because a password or a
-/// comment may have any encoding.
+/// Reads a file of lines, without its byte-order mark. Only UTF-16 with such a mark is converted, because a password or
+/// a comment may have any encoding.
 ///
 /// # Errors
 /// Fails if the file cannot be read, is larger than [`MAX_BYTES`], or is an archive.
 pub fn text(path: &Path) -> io::Result<Vec<u8>> {
-    let bytes = bytes(path)?;
-    match text_file::decode(bytes.clone(), MAX_BYTES) {
-        Ok(text) => Ok(text.into_bytes()),
-        Err(TextError::NotText { .. }) => Ok(bytes),
-        Err(error) => Err(io::Error::other(error)),
+    let mut bytes = bytes(path)?;
+    if let Some(format) = text_file::other_format(&bytes) {
+        return Err(io::Error::other(TextError::Other(format)));
+    }
+    match Encoding::for_bom(&bytes) {
+        None => Ok(bytes),
+        Some((encoding, mark_bytes)) if encoding == UTF_8 => Ok(bytes.split_off(mark_bytes)),
+        Some(_) => text_file::decode(&bytes, MAX_BYTES)
+            .map(String::into_bytes)
+            .map_err(io::Error::other),
     }
 }
 
@@ -89,11 +96,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_decoded_if_it_is_text_and_has_a_limit() {
+    fn a_file_is_decoded_if_it_has_a_mark_and_has_a_limit() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (saved, read) in [
             (&b"\xff\xfea\0:\0b\0\r\0\n\0"[..], &b"a:b\n"[..]),
             (b"a:caf\xe9", b"a:caf\xe9"),
+            (b"\xef\xbb\xbfa:caf\xe9", b"a:caf\xe9"),
         ] {
             std::fs::write(file.path(), saved).unwrap();
             assert_eq!(text(file.path()).unwrap(), read);

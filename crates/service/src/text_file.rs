@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
 /// The size limit for configuration files, in bytes. A list of 100,000 servers takes 2 MB.
 pub const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
@@ -42,69 +44,59 @@ pub fn read(path: &Path, max_bytes: u64) -> Result<String, TextError> {
     File::open(path)?
         .take(max_bytes.saturating_add(1))
         .read_to_end(&mut bytes)?;
-    decode(bytes, max_bytes)
+    decode(&bytes, max_bytes)
+}
+
+/// The encoding of a text that begins with these bytes, and the length of its byte-order mark.
+#[must_use]
+pub fn encoding(start: &[u8]) -> (&'static Encoding, usize) {
+    // UTF-16 without a mark begins with an ASCII character, one of whose two bytes is zero.
+    Encoding::for_bom(start).unwrap_or(match start {
+        [1..=0xFF, 0, ..] => (UTF_16LE, 0),
+        [0, 1..=0xFF, ..] => (UTF_16BE, 0),
+        _ => (UTF_8, 0),
+    })
 }
 
 /// Decodes bytes that are already in memory as text, in the way that [`read`] decodes a file.
-pub fn decode(bytes: Vec<u8>, max_bytes: u64) -> Result<String, TextError> {
+pub(crate) fn decode(bytes: &[u8], max_bytes: u64) -> Result<String, TextError> {
     if bytes.len() as u64 > max_bytes {
         return Err(TextError::TooLarge { max_bytes });
     }
-    let text = match bytes[..] {
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => return Err(TextError::Other("UTF-32")),
-        [0x1F, 0x8B, ..] => return Err(TextError::Other("compressed by gzip")),
-        [0x28, 0xB5, 0x2F, 0xFD, ..] => return Err(TextError::Other("compressed by zstd")),
-        [b'P', b'K', 3, 4, ..] => return Err(TextError::Other("a zip archive or an office document")),
-        [0xFF, 0xFE, ref rest @ ..] => utf16(rest, 2, u16::from_le_bytes)?,
-        [0xFE, 0xFF, ref rest @ ..] => utf16(rest, 2, u16::from_be_bytes)?,
-        // Detect UTF-16 without a byte-order mark: assume that the first character is ASCII, so one of its
-        // two bytes is zero.
-        [1..=0xFF, 0, ..] => utf16(&bytes, 0, u16::from_le_bytes)?,
-        [0, 1..=0xFF, ..] => utf16(&bytes, 0, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
-    };
-    if let Some(position) = text.find('\0') {
-        return Err(not_text("a zero byte", &text.as_bytes()[..position]));
+    if let Some(format) = other_format(bytes) {
+        return Err(TextError::Other(format));
+    }
+    let (encoding, mark_bytes) = encoding(bytes);
+    let mut decoder = encoding.new_decoder_without_bom_handling();
+    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(room.ok_or(TextError::TooLarge { max_bytes })?);
+    let (end, read) = decoder.decode_to_string_without_replacement(&bytes[mark_bytes..], &mut text, true);
+    if let DecoderResult::Malformed(wrong, after) = end {
+        let at = mark_bytes + read - usize::from(wrong) - usize::from(after);
+        return Err(TextError::NotText {
+            what: format!("0x{:02X}, which is not {},", bytes[at], encoding.name()),
+            line: line_after(text.as_bytes()),
+            position: at + 1,
+        });
+    }
+    if let Some(at) = text.find('\0') {
+        return Err(TextError::NotText {
+            what: "a zero byte".to_owned(),
+            line: line_after(&text.as_bytes()[..at]),
+            position: at + 1,
+        });
     }
     Ok(with_line_feeds(text))
 }
 
-fn utf8(mut bytes: Vec<u8>) -> Result<String, TextError> {
-    let mark = "\u{FEFF}".as_bytes();
-    if bytes.starts_with(mark) {
-        bytes.drain(..mark.len());
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let (before, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
-        not_text(&format!("0x{:02X}, which is not UTF-8,", rest[0]), before)
-    })
-}
-
-fn utf16(bytes: &[u8], mark_bytes: usize, unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (units, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(units.len());
-    let mut position = mark_bytes + 1;
-    let wrong = |text: &str, position| TextError::NotText {
-        what: "half a character of UTF-16".to_owned(),
-        line: line_after(text.as_bytes()),
-        position,
-    };
-    for character in char::decode_utf16(units.iter().map(|bytes| unit(*bytes))) {
-        let character = character.map_err(|_half| wrong(&text, position))?;
-        position += 2 * character.len_utf16();
-        text.push(character);
-    }
-    if !rest.is_empty() {
-        return Err(wrong(&text, position));
-    }
-    Ok(text)
-}
-
-fn not_text(what: &str, before: &[u8]) -> TextError {
-    TextError::NotText {
-        what: what.to_owned(),
-        line: line_after(before),
-        position: before.len() + 1,
+/// Names the formats that people mistake for a text file.
+pub(crate) fn other_format(start: &[u8]) -> Option<&'static str> {
+    match start {
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Some("UTF-32"),
+        [0x1F, 0x8B, ..] => Some("compressed by gzip"),
+        [0x28, 0xB5, 0x2F, 0xFD, ..] => Some("compressed by zstd"),
+        [b'P', b'K', 3, 4, ..] => Some("a zip archive or an office document"),
+        _ => None,
     }
 }
 
@@ -152,10 +144,10 @@ mod tests {
                 utf16(&marked.replace('\n', "\r\n"), u16::to_le_bytes),
             ),
         ] {
-            assert_eq!(decode(bytes, 100).unwrap(), TEXT, "{how}");
+            assert_eq!(decode(&bytes, 100).unwrap(), TEXT, "{how}");
         }
         for empty in ["", "\u{FEFF}"] {
-            assert_eq!(decode(empty.into(), 100).unwrap(), "");
+            assert_eq!(decode(empty.as_bytes(), 100).unwrap(), "");
         }
     }
 
@@ -173,7 +165,7 @@ mod tests {
             (&[0x1F, 0x8B, 8, 0], &["gzip"]),
             (&[b'x'; 101], &["larger than 100B"]),
         ] {
-            let error = decode(bytes.into(), 100).unwrap_err().to_string();
+            let error = decode(bytes, 100).unwrap_err().to_string();
             for word in says {
                 assert!(error.contains(word), "{bytes:?}: {error}");
             }

@@ -8,11 +8,6 @@ use super::{compressed, json, number, sql};
 
 /// Values are cut at this length. In every encoding, they are then still too long for a key.
 const VALUE_MAX_BYTES: usize = 1024;
-/// The letters of the bytes 0x80 to 0x9F in MySQL's latin1, which is Windows-1252.
-const LATIN1: [char; 32] = [
-    '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8D}', 'Ž', '\u{8F}', '\u{90}',
-    '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9D}', 'ž', 'Ÿ',
-];
 
 /// The text of a value.
 #[derive(Debug, PartialEq, Eq)]
@@ -186,15 +181,9 @@ fn text(bytes: &[u8], column: &Column) -> Option<Printed> {
         return Some(Printed::Text(bytes.to_vec()));
     }
     if charset == "latin1" {
-        let letter = |byte: &u8| {
-            LATIN1
-                .get(usize::from(byte ^ 0x80))
-                .copied()
-                .unwrap_or(char::from(*byte))
-        };
-        return Some(Printed::Text(
-            bytes.iter().map(letter).collect::<String>().into_bytes(),
-        ));
+        // MySQL's latin1 is Windows-1252.
+        let (text, _) = encoding_rs::WINDOWS_1252.decode_without_bom_handling(bytes);
+        return Some(Printed::Text(text.into_owned().into_bytes()));
     }
     let is_name = charset.bytes().all(|letter| letter.is_ascii_alphanumeric());
     is_name.then(|| Printed::Sql(format!("CONVERT(X'{}' USING {charset})", hex(bytes))))
