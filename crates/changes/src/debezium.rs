@@ -349,20 +349,11 @@ fn decimal(unscaled: &str, scale: usize) -> Option<String> {
     Some(format!("{sign}{before}{point}{after}"))
 }
 
-/// Formats the date `days` days after 1970-01-01. Method: "days from civil" by Howard Hinnant.
+/// Formats the date `days` days after 1970-01-01.
 fn date(days: i64) -> Option<String> {
-    let days = days
-        .checked_add(719_468)
-        .filter(|days| (0..=3_652_059 + 60).contains(days))?;
-    let era = days / 146_097;
-    let day = days % 146_097;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + i64::from(month <= 2);
-    Some(format!("{year:04}-{month:02}-{day:02}"))
+    let days = jiff::Span::new().try_days(days).ok()?;
+    let date = jiff::civil::date(1970, 1, 1).checked_add(days).ok()?;
+    (date.year() >= 0).then(|| date.to_string())
 }
 
 #[cfg(test)]

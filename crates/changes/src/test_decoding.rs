@@ -72,33 +72,10 @@ pub fn message(text: &str) -> Option<Message> {
     Some(Message::Changes(vec![Change::Row { table, old, new }]))
 }
 
-/// Parses a time such as `2026-01-31 12:00:00.5+00` into Unix microseconds. Only UTC is supported.
+/// Parses a time such as `2026-01-31 12:00:00.5+00)` into Unix microseconds.
 fn time(text: &str) -> Option<u64> {
-    let (date, rest) = text.split_once(' ')?;
-    let (clock, _) = rest.split_once("+00")?;
-    let mut date = date.split('-').map(|part| part.parse::<u64>().ok());
-    let year = date.next()??;
-    let month = date.next()??;
-    let day = date.next()??;
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, ""));
-    let mut clock = clock.split(':').map(|part| part.parse::<u64>().ok());
-    let hours = clock.next()??;
-    let minutes = clock.next()??;
-    let seconds = clock.next()??;
-    let micros: u64 = format!("{fraction:0<6}").parse().ok()?;
-    // Count the days since 1970-01-01. The calculation starts each year in March, so that the leap day comes
-    // last.
-    if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) {
-        return None;
-    }
-    let (year, month) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let days = days.checked_sub(719_469)?;
-    Some(((days * 24 + hours) * 60 + minutes) * 60_000_000 + seconds * 1_000_000 + micros)
+    let time: jiff::Timestamp = text.split(')').next()?.parse().ok()?;
+    u64::try_from(time.as_microsecond()).ok()
 }
 
 /// Parses an identifier, which may be in double quotes. Returns it and the remaining text.

@@ -50,7 +50,7 @@ impl Artefacts {
     /// # Errors
     /// The directory cannot be made or written to.
     pub(crate) fn create(root: &Path, name: &str, scenario_toml: &str) -> Result<Self, ArtefactError> {
-        let base = format!("{}-{}", slug(name), clock::utc_stamp(clock::unix_now().as_secs()));
+        let base = format!("{}-{}", slug(name), clock::utc_stamp(clock::unix_now()));
         let refuse = |path: &Path, source| {
             Err(ArtefactError::Folder {
                 path: path.to_owned(),

@@ -1,9 +1,27 @@
 //! Reads the dates with which log tools, databases, web servers and spreadsheets export times.
 
-const MONTHS: [&str; 12] = [
-    "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
+use jiff::civil::{Date, Time};
+use jiff::fmt::strtime::BrokenDownTime;
+
+/// The dates that have one meaning. `26-11-30` is not among them, because its year may come first or last.
+const DATES: [&str; 11] = [
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%d.%m.%Y",
+    "%d.%m.%y",
+    "%d/%b/%Y",
+    "%b %d, %Y",
+    "%B %d, %Y",
+    "%d %b %Y",
+    "%a, %d %b %Y",
+    "%d-%b-%Y",
+    "%d-%b-%y",
 ];
-const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+const DAY_FIRST: [&str; 3] = ["%d/%m/%Y", "%d/%m/%y", "%d-%m-%Y"];
+const MONTH_FIRST: [&str; 3] = ["%m/%d/%Y", "%m/%d/%y", "%m-%d-%Y"];
+/// The first form that matches the start of a text counts.
+const CLOCKS: [&str; 4] = ["%I:%M:%S%.f %p", "%H:%M:%S%.f", "%I:%M %p", "%H:%M"];
+const OFFSETS: [&str; 2] = ["%z", "%:::z"];
 pub(super) const DAY_SECONDS: f64 = 86_400.0;
 
 /// Why a text has no time.
@@ -112,102 +130,37 @@ fn parse(text: &str) -> Option<(Day, f64)> {
     Some((day(date)?, clock_seconds(clock)?))
 }
 
-fn number(text: &str, most: i32) -> Option<i32> {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|number| is_plain && *number <= most)
-}
-
-/// The place of an English name in `names`, counted from 1.
-fn named(word: &str, names: &[&str]) -> Option<i32> {
-    let start = word.get(..3)?;
-    let (place, _) = (1..)
-        .zip(names)
-        .find(|(_, name)| name.eq_ignore_ascii_case(start))?;
-    Some(place)
-}
-
 fn day(date: &str) -> Option<Day> {
-    let words = date.split([' ', ',', '-', '/', '.']);
-    let mut words = words.filter(|word| !word.is_empty() && named(word, &WEEKDAYS).is_none());
-    let (Some(first), Some(second), Some(last), None) =
-        (words.next(), words.next(), words.next(), words.next())
-    else {
-        return None;
-    };
-    let month_in = |word: &str| named(word, &MONTHS);
-    if first.len() == 4
-        && let Some(year) = number(first, 9_999)
-    {
-        let month = number(second, 12).or_else(|| month_in(second))?;
-        return days(year, month, number(last, 31)?).map(Day::Since1970);
+    if let Some(days) = days(date, &DATES) {
+        return Some(Day::Since1970(days));
     }
-    let year = match last.len() {
-        4 => number(last, 9_999)?,
-        // In `26-11-30`, the year may as well come first.
-        2 if !date.contains('-') || month_in(second).is_some() => 2_000 + number(last, 99)?,
-        _ => return None,
-    };
-    let on = |month: &str, day: &str| {
-        let month = number(month, 12).or_else(|| month_in(month))?;
-        days(year, month, number(day, 31)?)
-    };
     let readings = Readings {
-        day_first: on(second, first),
-        month_first: on(first, second),
+        day_first: days(date, &DAY_FIRST),
+        month_first: days(date, &MONTH_FIRST),
     };
-    if month_in(first).is_some() {
-        readings.month_first.map(Day::Since1970)
-    } else if month_in(second).is_some() || date.contains('.') {
-        readings.day_first.map(Day::Since1970)
-    } else {
-        (readings.day_first.or(readings.month_first)).map(|_| Day::InSomeOrder(readings))
-    }
+    (readings.day_first.or(readings.month_first)).map(|_| Day::InSomeOrder(readings))
+}
+
+/// The days since 1970 of a date in one of these forms.
+fn days(text: &str, forms: &[&str]) -> Option<i32> {
+    let mut dates = forms.iter().filter_map(|form| Date::strptime(form, text).ok());
+    // `%Y` also takes two digits, which may be a day.
+    let date = dates.find(|date| date.year() >= 1_000)?;
+    Some(date.since(Date::constant(1970, 1, 1)).ok()?.get_days())
 }
 
 /// The seconds since midnight in UTC of a time such as `9:00:00.25 PM` or `09:00+01`.
 fn clock_seconds(text: &str) -> Option<f64> {
-    const HALF_DAY_SECONDS: f64 = DAY_SECONDS / 2.0;
-    let zone_at = text.find(|letter: char| !letter.is_ascii_digit() && !":.,".contains(letter));
-    let (clock, zone) = text.split_at(zone_at.unwrap_or(text.len()));
-    let seconds = time_of_day(clock)?;
-    let zone = zone.trim();
-    let (half, after_half) = zone.split_once(' ').unwrap_or((zone, ""));
-    let half_begins = if half.eq_ignore_ascii_case("am") {
-        0.0
-    } else if half.eq_ignore_ascii_case("pm") {
-        HALF_DAY_SECONDS
-    } else {
-        return Some(seconds - offset_seconds(zone)?);
-    };
-    if seconds >= HALF_DAY_SECONDS + 3_600.0 {
-        return None;
-    }
-    Some(half_begins + seconds % HALF_DAY_SECONDS - offset_seconds(after_half)?)
-}
-
-/// The days since 1970, or `None` if the calendar has no such day.
-fn days(year: i32, month: i32, day: i32) -> Option<i32> {
-    let leap_years = |until: i32| until / 4 - until / 100 + until / 400;
-    let length = |month: i32| match month {
-        2 => 28 + leap_years(year) - leap_years(year - 1),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    };
-    let before_year = 365 * (year - 1970) + leap_years(year - 1) - leap_years(1969);
-    (month >= 1 && (1..=length(month)).contains(&day))
-        .then(|| before_year + (1..month).map(length).sum::<i32>() + day - 1)
-}
-
-fn time_of_day(clock: &str) -> Option<f64> {
-    let (hours, rest) = clock.split_once(':')?;
-    let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
-    // A leap second has the number 60.
-    let seconds = seconds
-        .replace(',', ".")
-        .parse()
-        .ok()
-        .filter(|seconds: &f64| *seconds < 61.0)?;
-    Some(f64::from(number(hours, 23)? * 3_600 + number(minutes, 59)? * 60) + seconds)
+    let text = text.replace(',', ".");
+    let (clock, len) = CLOCKS
+        .iter()
+        .find_map(|form| BrokenDownTime::parse_prefix(form, &text).ok())?;
+    let seconds = clock
+        .to_time()
+        .ok()?
+        .duration_since(Time::midnight())
+        .as_secs_f64();
+    Some(seconds - offset_seconds(text.get(len..)?.trim())?)
 }
 
 /// A zone that has only a name, such as `CET`, counts as UTC, because a replay needs only the differences of times.
@@ -216,17 +169,15 @@ fn offset_seconds(zone: &str) -> Option<f64> {
         matches!(name, "" | "Z" | "z")
             || ((3..=5).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_uppercase()))
     };
-    let Some((before, offset)) = zone.split_once(['+', '-']) else {
+    let Some(sign) = zone.find(['+', '-']) else {
         return is_name(zone).then_some(0.0);
     };
+    let (before, offset) = zone.split_at(sign);
     let (offset, after) = offset.split_once(' ').unwrap_or((offset, ""));
-    let (hours, minutes) = match offset.split_once(':') {
-        Some(both) => both,
-        None if offset.len() == 4 => offset.split_at_checked(2)?,
-        None => (offset, "0"),
-    };
-    let seconds = f64::from(number(hours, 23)? * 3_600 + number(minutes, 59)? * 60);
-    (is_name(before) && is_name(after)).then_some(if zone.contains('-') { -seconds } else { seconds })
+    let offset = OFFSETS
+        .iter()
+        .find_map(|form| BrokenDownTime::parse(form, offset).ok()?.offset())?;
+    (is_name(before) && is_name(after)).then_some(f64::from(offset.seconds()))
 }
 
 #[cfg(test)]
@@ -281,6 +232,7 @@ mod tests {
             "29/02/2024 09:00:00.250",
             "29.02.2024, 09:00:00,250",
             "29-Feb-24 09:00:00.250",
+            "29.2.24 9:00:00.250",
         ] {
             assert_eq!(unix_seconds(text), Some(1_709_197_200.25), "{text}");
         }
