@@ -8,7 +8,6 @@ mod looks;
 mod budget;
 pub mod clock;
 mod counters;
-mod cpu;
 mod discovery;
 mod drives;
 mod fencing;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use service::exposition::Exposition;
 
 use crate::counters::Totals;
-use crate::cpu::cpu_times;
 use crate::latency;
 use crate::node::Node;
 use crate::store::StoreCounters;
@@ -70,14 +69,14 @@ fn commands(s: &Sample<'_>) -> [(&'static str, &'static str, u64); 15] {
 
 /// Builds the Prometheus metrics page for one scrape.
 pub(crate) fn exposition(node: &Node) -> Exposition {
-    let (user_cpu, system_cpu) = cpu_times();
+    let usage = service::system::own_usage().unwrap_or_default();
     let sample = Sample {
         node,
         totals: node.totals(),
         store: node.store.counters(),
         watch: node.watchers.counts(),
-        user_cpu,
-        system_cpu,
+        user_cpu: usage.user,
+        system_cpu: usage.system,
     };
     let mut page = Exposition::with_former_names(FORMER_NAMES);
     own::write(&mut page, &sample);

@@ -9,7 +9,6 @@ use protocol::internal::stage::{LEASE_TTL, STAT_OVERDUE, STAT_STAGES};
 use super::lines::{Lines, fields};
 use crate::config::OTHER_FILES;
 use crate::counters::Totals;
-use crate::cpu::cpu_times;
 use crate::node::Node;
 use crate::store::StoreCounters;
 
@@ -108,7 +107,7 @@ fn write(node: &Node, mut lines: Lines<'_>) {
 }
 
 fn process(node: &Node, lines: &mut Lines<'_>) {
-    let (user, system) = cpu_times();
+    let service::system::Usage { user, system, .. } = service::system::own_usage().unwrap_or_default();
     let version = node.config.version.split(' ').next().unwrap_or_default();
     lines
         .line("pid", std::process::id())

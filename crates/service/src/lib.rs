@@ -12,6 +12,7 @@ pub mod mistake;
 mod nearest;
 mod open_files;
 mod print;
+pub mod system;
 mod system_names;
 
 pub mod histogram;

@@ -9,7 +9,6 @@ mod node;
 mod options;
 mod pool;
 pub(crate) mod process;
-pub(crate) mod procfs;
 pub(crate) mod proxy;
 mod routing;
 mod start;

@@ -11,7 +11,7 @@ use service::admin::Token;
 
 use super::refuse;
 use crate::access::Access;
-use crate::cluster::{Pool, changes_pool, http, procfs};
+use crate::cluster::{Pool, changes_pool, http};
 use crate::exit::Exit;
 use crate::scenario::{ClusterSpec, Nodes, RouterSpec, Scenario};
 
@@ -63,7 +63,12 @@ async fn find_addresses(
         .into_iter()
         .next()
         .ok_or_else(|| silent(io::ErrorKind::NotFound.into()))?;
-    let others = || procfs::other_addresses(address).into_iter().take(ADDRESSES_MAX);
+    let others = || {
+        service::system::other_addresses(address)
+            .into_iter()
+            .flatten()
+            .take(ADDRESSES_MAX)
+    };
     let Err(error) = greet(address, written, access).await else {
         for other in others().map(|other| other.to_string()) {
             if spec.admin.is_none() && is_admin(&other, token).await {

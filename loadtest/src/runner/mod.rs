@@ -356,11 +356,7 @@ fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<Remark> {
 
 /// An outcome with only the run's metadata: scenario, cluster, workload and machine.
 fn facts(scenario: &Scenario, prepared: &Prepared) -> RunResult {
-    let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = cpu
-        .lines()
-        .find_map(|line| line.strip_prefix("model name"))
-        .unwrap_or_default();
+    let model = service::system::cpu_model().unwrap_or_default();
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let command: Vec<String> = std::env::args().collect();
     let outcome = Outcome {
@@ -372,9 +368,8 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> RunResult {
         workload: prepared.describe.clone(),
         search_end: scenario.search.map(|search| search.to),
         environment: format!(
-            "hearth {}, {cpus} × {}; {}",
+            "hearth {}, {cpus} × {model}; {}",
             service::internal::version(),
-            model.trim_start_matches([' ', '\t', ':']),
             command.join(" ")
         ),
         ..Outcome::default()

@@ -18,7 +18,7 @@ use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError, Stage};
 use crate::clock;
 use crate::cluster::proxy::Passage;
-use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool, procfs};
+use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool};
 use crate::drive::io_driver::{IoDriver, nanos};
 use crate::drive::lookaside::Lookaside;
 use crate::fleet::Fleet;
@@ -96,7 +96,7 @@ impl<'a> Real<'a> {
             fleet: fleet.clone(),
             tasks: JoinSet::new(),
             epoch,
-            cpu_before: procfs::cpu_nanos(std::process::id()),
+            cpu_before: service::system::cpu_nanos(std::process::id()),
             stall_max: STALL_MAX.min(scenario.load.timeout.0 / 2),
             has_stalled: false,
         };
@@ -429,7 +429,7 @@ impl World for Real<'_> {
 
     fn complete(&self, outcome: &mut RunResult) {
         outcome.nodes = self.watch.borrow().rows().to_vec();
-        let now = procfs::cpu_nanos(std::process::id());
+        let now = service::system::cpu_nanos(std::process::id());
         let cpu = now
             .zip(self.cpu_before)
             .map_or(0, |(now, before)| now.saturating_sub(before));

@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::access::{Connection, Endpoint};
 use crate::clock;
-use crate::cluster::{self, Cluster, procfs};
+use crate::cluster::{self, Cluster};
 use crate::measure::outcome::NodeRow;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -112,8 +112,8 @@ impl Watch {
     }
 
     fn record(&mut self, subject: &Subject, stats: Option<&ServerStats>, t: f64) {
-        let cpu_nanos = subject.pid.and_then(procfs::cpu_nanos);
-        let rss_bytes = subject.pid.and_then(procfs::rss_bytes);
+        let cpu_nanos = subject.pid.and_then(service::system::cpu_nanos);
+        let rss_bytes = subject.pid.and_then(service::system::resident_bytes);
         let up = stats.is_some() || (subject.address.is_none() && rss_bytes.is_some());
         let no_stats = ServerStats::default();
         let stats = stats.unwrap_or(&no_stats);

@@ -6,10 +6,9 @@ use service::exposition::Exposition;
 use service::metrics;
 
 use crate::shared::Shared;
-use crate::stats::process::Process;
 
 pub(super) fn process(page: &mut Exposition, shared: &Shared) {
-    let process = Process::read();
+    let process = service::system::own_usage().unwrap_or_default();
     metrics! { page;
         gauge "router_build_info" by "version" = [(service::internal::version(), 1)], "Always 1. The label has the version of Hearth";
         gauge "router_uptime_seconds" = shared.settings.started.elapsed().as_secs(), "Time since the start";

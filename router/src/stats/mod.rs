@@ -1,6 +1,5 @@
 //! Replies to `stats`, with memcached's and mcrouter's names where they apply to a router.
 
-pub(crate) mod process;
 pub(crate) mod results;
 pub(crate) mod zones;
 
@@ -19,7 +18,6 @@ use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::{LatencyClass, Op};
-use process::Process;
 use results::Figures;
 
 /// The `stats` fields that are summed over all servers.
@@ -51,7 +49,7 @@ fn seconds(time: Duration) -> String {
 /// Builds the reply to the plain `stats` command. The fields [`OF_SERVERS`] are still 0.
 pub(crate) fn general(shared: &Shared) -> Stats {
     let mut stats = Vec::new();
-    let process = Process::read();
+    let process = service::system::own_usage().unwrap_or_default();
     let settings = &shared.settings;
     tell! { stats;
         "pid" = std::process::id();
@@ -108,7 +106,7 @@ pub(crate) fn general(shared: &Shared) -> Stats {
 /// That also holds for `cmd_get`, which is a counter in memcached's group.
 pub(crate) fn for_mcrouter(shared: &Shared) -> Stats {
     let mut stats = general(shared);
-    let process = Process::read();
+    let process = service::system::own_usage().unwrap_or_default();
     tell! { stats;
         "start_time" = clock::unix().saturating_sub(shared.settings.started.elapsed()).as_secs();
         "ps_user_time_sec" = seconds(process.user);

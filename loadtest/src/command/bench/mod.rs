@@ -16,7 +16,6 @@ use std::time::Duration;
 use self::drive::{LoadThreads, Work};
 use self::result::{BenchResult, Slice};
 use super::output::{self, Content};
-use crate::cluster::procfs;
 use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
 use crate::program;
@@ -296,8 +295,8 @@ fn slice(bench: &Bench, load_threads: &LoadThreads, number: usize, work: Work) -
         let sum = pids.iter().map(|pid| of(*pid)).sum::<Option<u64>>();
         if pids.is_empty() { None } else { sum }
     };
-    let own = || procfs::cpu_nanos(std::process::id());
-    let server_before = of_all(procfs::cpu_nanos);
+    let own = || service::system::cpu_nanos(std::process::id());
+    let server_before = of_all(service::system::cpu_nanos);
     let own_before = own();
     let start = crate::clock::now();
     let tally = load_threads.work(number, work)?;
@@ -306,8 +305,8 @@ fn slice(bench: &Bench, load_threads: &LoadThreads, number: usize, work: Work) -
     Ok(Slice {
         tally,
         elapsed,
-        server_cpu_nanos: spent(of_all(procfs::cpu_nanos), server_before),
+        server_cpu_nanos: spent(of_all(service::system::cpu_nanos), server_before),
         client_cpu_nanos: spent(own(), own_before),
-        rss_bytes: of_all(procfs::rss_bytes),
+        rss_bytes: of_all(service::system::resident_bytes),
     })
 }

@@ -350,9 +350,7 @@ fn usual_memory(args: &ResizeArgs, is_cache_node: bool, recorded: &Recorded, ite
 
 /// The memory that this process may use, if that is known.
 fn machine_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let total = total.trim_end_matches("kB").trim().parse::<u64>().ok()? * 1024;
+    let total = service::system::memory_bytes()?;
     Some(service::cgroup::memory_limit_bytes().map_or(total, |limit| limit.min(total)))
 }
 
