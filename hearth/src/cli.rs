@@ -154,7 +154,7 @@ fn grouped(cli: clap::Command) -> clap::Command {
         }
         for command in commands {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let about = loadtest::wrapped(&about, 80 - 15).join(&format!("\n{:15}", ""));
+            let about = service::text::wrap(&about, 80 - 15).join(&format!("\n{:15}", ""));
             list += &format!("  {:<12} {about}\n", command.get_name());
         }
     }

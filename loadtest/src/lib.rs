@@ -8,10 +8,8 @@
 mod access;
 mod clock;
 mod exit;
-mod number;
 mod program;
 mod quantity;
-mod table;
 mod text;
 
 mod workload;
@@ -45,5 +43,4 @@ mod cli;
 
 pub use self::cli::main;
 pub use self::cluster::process::end_with_owner;
-pub use self::report::table::wrapped;
 pub use self::subcommands::{add_commands, parse, run};

@@ -13,12 +13,12 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use indicatif::{ProgressBar, ProgressStyle};
 use service::exposition::Exposition;
+use service::number::{count, percent, seconds, short_count, whole};
 
 use crate::clock;
 use crate::measure::event::clause;
 use crate::measure::metrics::{METRICS, View};
 use crate::measure::result::RunResult;
-use crate::number::{count, percent, seconds, short_count, whole};
 use crate::report::page;
 use crate::report::table::wrapped;
 use crate::runner::{Observer, Progress};

@@ -1,8 +1,9 @@
 //! The answers to a delete and to its dry run, as text.
 
 use admin_api::keys::{Counted, Deletion, Inspection};
+use service::number::count;
 
-use crate::text::{count, paragraph, percent, share};
+use crate::text::{paragraph, percent, share};
 
 /// Refuses a prefix that is probably not what the user means.
 pub(crate) fn check(prefix: &str) -> Result<(), String> {

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use admin_api::keys::{Inspection, Item, Place};
+use service::number::bytes;
+use service::text::shortened;
 
-use crate::text::{WIDTH, bytes, paragraph, printable, shortened, table, time};
+use crate::text::{WIDTH, paragraph, printable, table, time};
 
 fn row(place: &Place) -> [String; 7] {
     let state = match (&place.item, &place.error) {

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use admin_api::checks::Overview;
 use admin_api::preview::{Lack, Pool, Preview, Role, Server};
+use service::number::{bytes, count};
 
-use crate::text::{bytes, count, paragraph, percent, sentence, table, time};
+use crate::text::{paragraph, percent, sentence, table, time};
 
 fn servers(preview: &Preview, change: Role) -> impl Iterator<Item = &Server> {
     let servers = preview.pools.iter().flat_map(|pool| &pool.servers);
@@ -253,7 +254,7 @@ mod tests {
         for fact in [
             "25.0 % of the keys move",
             "NOT have room",
-            "3.0 MiB",
+            "3 MiB",
             "1,200 items",
             "missed once",
         ] {

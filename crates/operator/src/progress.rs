@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use admin_api::change::{Change, Move, Phase};
 use admin_api::topology::{Pool, Server, Topology};
+use service::number::count;
+use service::text::shortened;
 
-use crate::text::{WIDTH, count, percent, several, shortened, time};
+use crate::text::{WIDTH, percent, several, time};
 
 /// How long a router may be at rest with other servers than those requested. The request may still be on its way
 /// through the coordinator.

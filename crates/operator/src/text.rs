@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 
 use admin_api::key_text::is_unsafe;
+use service::text::{Align, wrap};
 
 pub(crate) const WIDTH: usize = 80;
 
@@ -30,39 +31,13 @@ pub(crate) fn printable_json(json: &str) -> String {
     json.chars().map(escape).collect()
 }
 
-fn width(text: &str) -> usize {
-    text.chars().count()
-}
-
-/// Cuts the middle out of a text that is too long. Keys and host names differ at both ends.
-pub(crate) fn shortened(text: &str, columns: usize) -> String {
-    let length = width(text);
-    if length <= columns {
-        return text.to_owned();
-    }
-    let head = columns / 2;
-    let tail = columns.saturating_sub(1) / 2;
-    let letters = text.chars().take(head).chain(['…']);
-    letters.chain(text.chars().skip(length - tail)).collect()
-}
-
 /// Breaks `text` into lines. The first begins with `lead`, and the others are indented as far.
 pub(crate) fn paragraph(lead: &str, text: &str) -> String {
-    let indent = width(lead);
-    let mut out = lead.to_owned();
-    let mut column = indent;
-    for word in printable(text).split(' ').filter(|word| !word.is_empty()) {
-        if column > indent && column + 1 + width(word) > WIDTH {
-            let _ = write!(out, "\n{:indent$}", "");
-            column = indent;
-        } else if column > indent {
-            out.push(' ');
-            column += 1;
-        }
-        out += word;
-        column += width(word);
-    }
-    out + "\n"
+    let indent = lead.chars().count();
+    let text = printable(text);
+    let words = Vec::from_iter(text.split(' ').filter(|word| !word.is_empty()));
+    let lines = wrap(&words.join(" "), WIDTH.saturating_sub(indent));
+    format!("{lead}{}\n", lines.join(&format!("\n{:indent$}", "")))
 }
 
 /// Makes a sentence of one of the router's messages, which are fragments.
@@ -87,61 +62,20 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
 
 /// Like [`table`], for a terminal with `room` columns.
 pub(crate) fn table_within<const N: usize>(room: usize, headings: [&str; N], rows: &[[String; N]]) -> String {
+    let used = Vec::from_iter((0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty())));
+    let align = |column: &usize| match headings[*column].starts_with('>') {
+        true => Align::Right,
+        false => Align::Left,
+    };
     let names = headings.map(|heading| heading.trim_start_matches('>').to_owned());
-    let cells = rows.iter().map(|row| row.each_ref().map(|cell| printable(cell)));
-    let lines: Vec<[String; N]> = [names].into_iter().chain(cells).collect();
-    let used = (0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty()));
-    let widest = |column: usize| lines.iter().map(|line| width(&line[column])).max();
-    let mut columns: Vec<(usize, usize)> = used.map(|column| (column, widest(column).unwrap_or(0))).collect();
-    let needed: usize = columns.iter().map(|(_, width)| width + 2).sum();
-    // Narrow gaps are better than a shortened address.
-    let is_tight = needed > room + 2 && needed - columns.len() <= room + 1;
-    let gap = if is_tight { " " } else { "  " };
-    if !is_tight {
-        for _ in room + 2..needed {
-            if let Some((_, width)) = columns.iter_mut().max_by_key(|(_, width)| *width) {
-                *width -= 1;
-            }
-        }
-    }
-    let mut out = String::new();
-    for line in &lines {
-        let cell = |&(column, width): &(usize, usize)| {
-            let text = shortened(&line[column], width);
-            match headings[column].starts_with('>') {
-                true => format!("{text:>width$}"),
-                false => format!("{text:<width$}"),
-            }
-        };
-        let _ = writeln!(
-            out,
-            "{}",
-            Vec::from_iter(columns.iter().map(cell)).join(gap).trim_end()
-        );
-    }
-    out
-}
-
-/// `1,234,567`
-pub(crate) fn count(number: u64) -> String {
-    match number {
-        0..1000 => number.to_string(),
-        _ => format!("{},{:03}", count(number / 1000), number % 1000),
-    }
+    let cells = |row: &[String; N]| Vec::from_iter(used.iter().map(|column| printable(&row[*column])));
+    let lines = Vec::from_iter([&names].into_iter().chain(rows).map(cells));
+    service::text::table_within(room, &Vec::from_iter(used.iter().map(align)), &lines)
 }
 
 /// `1 server`, `2 servers`
 pub(crate) fn several(number: usize, thing: &str) -> String {
     format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
-}
-
-/// `12.5 MiB`
-pub(crate) fn bytes(number: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let power = (number.max(1).ilog(1024) as usize).min(units.len() - 1);
-    let amount = number as f64 / (1_u64 << (10 * power)) as f64;
-    let decimals = usize::from(power > 0 && amount < 100.0);
-    format!("{amount:.decimals$} {}", units[power])
 }
 
 /// `97.5 %`, for 0.975
@@ -185,7 +119,7 @@ pub(crate) fn time(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{WIDTH, bytes, count, paragraph, printable, printable_json, table, time, width};
+    use super::{WIDTH, paragraph, printable, printable_json, table, time};
 
     const HOSTILE: &str = "a\x1b[2J\x07\r\n\u{9b}1m\u{202e}é\\";
 
@@ -207,7 +141,7 @@ mod tests {
             ["KEY", "ZONE", ">SHARE"],
             &[[key, String::new(), "1 %".to_owned()]],
         );
-        assert!(text.lines().all(|line| width(line) == WIDTH), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() == WIDTH), "{text}");
         assert!(text.contains("\nstartx") && text.ends_with("xend    1 %\n") && !text.contains("ZONE"));
     }
 
@@ -221,15 +155,13 @@ mod tests {
     #[test]
     fn a_paragraph_hangs_under_its_lead() {
         let text = paragraph("Note: ", &"word ".repeat(40));
-        assert!(text.lines().all(|line| width(line) <= WIDTH));
+        assert!(text.lines().all(|line| line.chars().count() <= WIDTH));
         assert!(text.lines().skip(1).all(|line| line.starts_with("      word")));
         assert_eq!(text.matches("word").count(), 40);
     }
 
     #[test]
     fn numbers_have_their_units() {
-        assert_eq!([7, 1_002_003].map(count), ["7", "1,002,003"]);
-        assert_eq!([0, 1536, 300 << 20].map(bytes), ["0 B", "1.5 KiB", "300 MiB"]);
         assert_eq!(
             [5, 140, 750, 5400, 7200, 300_000].map(time),
             ["5 s", "2 min 20 s", "12 min", "1 h 30 min", "2 h", "3 days 11 h"]

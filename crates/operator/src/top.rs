@@ -1,8 +1,9 @@
 //! The hot keys and prefixes, as text.
 
 use admin_api::keys::{Cluster, Share as Row, Traffic};
+use service::number::{bytes, count};
 
-use crate::text::{WIDTH, bytes, count, percent, printable, rate_period, several, table_within};
+use crate::text::{WIDTH, percent, printable, rate_period, several, table_within};
 
 /// The columns for the figures of a row. The rest is for its key, in all tables alike, so that their numbers line up.
 const FIGURE_COLUMNS: usize = 36;

@@ -10,10 +10,12 @@ pub mod listen;
 pub mod logins;
 pub mod mistake;
 mod nearest;
+pub mod number;
 mod open_files;
 mod print;
 pub mod system;
 mod system_names;
+pub mod text;
 
 pub mod histogram;
 pub mod http;

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use service::number::count;
+
 use super::{refuse, run};
 use crate::exit::Exit;
 use crate::measure::outcome::ratio;
 use crate::measure::result::RunResult;
-use crate::number::count;
 use crate::report::compare::{Comparison, Runs};
 use crate::report::{self, Artefacts, Verdict, page, terminal_chart};
 use crate::scenario::{self, Overrides};

@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 
 use service::amount::time_text;
+use service::number::{count, whole_time};
 
 use crate::cluster::{Behaviour, Cluster};
 use crate::exit::Exit;
 use crate::model::jitter;
-use crate::number::{count, whole_time};
 use crate::program;
 use crate::report::table::wrapped;
 use crate::scenario::{Length, Loop, Mode, Overrides, Scenario, builtin, check_only, load};

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::HashKind;
+use service::number::{count, percent, whole};
 
 use super::observe::{self, Limits, Observed};
 use super::output::{self, Content};
 use super::refuse;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
-use crate::number::{count, percent, whole};
 use crate::program;
 use crate::quantity;
 use crate::record::replicas::{Layout, Replicas};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster::{HashKind, Placement, Server, Topology};
 
-use crate::number::percent;
+use service::number::percent;
 
 /// The hint for servers whose keys no hash explains. A hash places keys by the names and the order of the servers.
 pub(super) const NAME_THE_SERVERS: &str =

@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use service::number::{bytes, count, percent, seconds};
+
 use super::output::{self, Content};
 use crate::exit::Exit;
-use crate::number::{bytes, count, percent, seconds};
 use crate::program;
 use crate::quantity;
 use crate::workload::trace::{HEADER, Line, Op, Row, Trace, write_row};

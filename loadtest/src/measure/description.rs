@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::number::{bytes, count};
+use service::number::{bytes, count};
 
 /// Describes a workload that replays the trace with this name.
 pub(crate) fn replay(name: &str, requests: u64, keys: u64) -> String {

@@ -4,8 +4,9 @@
 //! Thresholds, reports, comparisons, `/metrics`, `loadtest explain` and the table in the manual are generated
 //! from this list.
 
+use service::number;
+
 use super::outcome::{After, EventSummary, Figures, Outcome, Recovery, Span, ratio};
-use crate::number;
 
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

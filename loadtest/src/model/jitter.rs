@@ -2,9 +2,9 @@
 
 use cache_node::embedded::{Jitter, JitterMode};
 use protocol::Exptime;
+use service::number::{count, three_digits};
 
 use crate::cluster::{Behaviour, EARLY_JITTER};
-use crate::number::{count, three_digits};
 use crate::scenario::{Mode, Scenario};
 
 /// The scenario's jitter, if the client must add it because the run does not start cache-nodes.

@@ -4,13 +4,14 @@
 //! site's hit rates at the site's times, and only counts need to be scaled back. Each metric has its
 //! [`Scaling`](crate::measure::metrics::Scaling). The database keeps its size: see `drive::other_keys`.
 
+use service::number::{count, percent, seconds, whole};
+
 use super::item;
 use super::site::{self, Site};
 use crate::cluster::{Behaviour, Cluster};
 use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::{EventSummary, Figures, MissCounts, Outcome, Recovery, Span};
 use crate::measure::result::{RunResult, Scale};
-use crate::number::{count, percent, seconds, whole};
 use crate::scenario::{Action, Length, Loop, Offset, Scenario, UNSAMPLED_KEYS_MAX, UNSAMPLED_RATE_MAX};
 use crate::workload::keyspace::KeySpace;
 use crate::workload::popularity::Popularity;

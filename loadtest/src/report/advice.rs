@@ -1,5 +1,7 @@
 //! Answers a report's question "What should I do?" from what the run measured.
 
+use service::number::{count, percent, whole};
+
 use super::change::{self, TIMES_MAX, changes, long, times_words};
 use super::overload;
 use super::verdict::Verdict;
@@ -9,7 +11,6 @@ use crate::measure::event::clause;
 use crate::measure::outcome::{EventSummary, Recovery, Remedy, ratio};
 use crate::measure::remedy::RemedyKind;
 use crate::measure::result::RunResult;
-use crate::number::{count, percent, whole};
 
 /// The report gives advice if evictions or expiry make more than this fraction of reads miss.
 const AVOIDABLE: f64 = 0.02;

@@ -1,6 +1,7 @@
 //! The three questions that a report answers first: what happened to the hit rate, what the database got, and what to do.
 
 use serde::Serialize;
+use service::number::{count, percent, seconds, whole};
 
 use super::advice::advice;
 use super::change::{
@@ -12,7 +13,6 @@ use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Recovery, ThresholdEnd};
 use crate::measure::result::RunResult;
-use crate::number::{count, percent, seconds, whole};
 
 /// One of a report's opening questions, with its answer in a few sentences.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -1,6 +1,8 @@
 //! The end card, which is a run's report for an 80-column terminal: the headline, the thresholds, one table of
 //! figures, the advice and the verdict.
 
+use service::number::{count, percent, seconds};
+
 use super::advice::advice;
 use super::answers::{QUESTIONS, headline};
 use super::change::{self, Dip};
@@ -12,7 +14,6 @@ use super::verdict::Verdict;
 use crate::measure::metrics::{Unit, find};
 use crate::measure::outcome::ThresholdEnd;
 use crate::measure::result::RunResult;
-use crate::number::{count, percent, seconds};
 
 const WIDTH: usize = 80;
 /// The metrics of the whole run that the table always shows, and those that it shows unless they are 0.

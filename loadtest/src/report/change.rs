@@ -4,13 +4,13 @@
 use std::fmt;
 
 use serde::Serialize;
+use service::number::{count, factor, percent, seconds, three_digits, whole};
 
 use crate::measure::caveat::Caveat;
 use crate::measure::event::{clause, happened_together};
 use crate::measure::label::{Label, Target};
 use crate::measure::outcome::{EventSummary, Figures, Recovery, Row, ThresholdEnd, ThresholdResult, ratio};
 use crate::measure::result::RunResult;
-use crate::number::{count, factor, percent, seconds, three_digits, whole};
 
 /// Misses or database reads count as risen only at this multiple of their usual number.
 const FALL: f64 = 1.2;

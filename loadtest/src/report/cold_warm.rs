@@ -1,9 +1,10 @@
 //! What one change of servers cost, cold and warm: the figures and the sentences of `loadtest resize`.
 
+use service::number::{count, percent, seconds};
+
 use super::change::{self, Cost, Hits};
 use super::compare::Runs;
 use crate::measure::outcome::ratio;
-use crate::number::{count, percent, seconds};
 
 /// Says what a cold change costs with each hash.
 fn of_hashes(cold: &[(String, Cost)]) -> String {

@@ -3,6 +3,7 @@
 //! For repeated runs, a difference counts if the 95 % confidence intervals do not overlap. For single runs,
 //! it must exceed a fixed noise estimate.
 
+use service::number::{count, three_digits, whole};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::advice::copying_for;
@@ -18,7 +19,6 @@ use crate::measure::result::RunResult;
 
 use crate::measure::metrics::{Better, Metric, Unit, find};
 use crate::measure::outcome::ThresholdEnd;
-use crate::number::{count, three_digits, whole};
 use crate::quantity;
 use crate::text::lower_first as lower;
 

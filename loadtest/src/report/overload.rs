@@ -1,7 +1,8 @@
 //! The words for a database that got more reads than it can answer. Every report begins with them.
 
+use service::number::{count, whole};
+
 use crate::measure::result::{Load, RunResult};
-use crate::number::{count, whole};
 
 /// `None` if the database has kept up.
 pub(super) fn sentence(outcome: &RunResult) -> Option<String> {

@@ -1,10 +1,10 @@
 //! The table that answers "will my database survive?". `resize` fills it with limits, and `forecast` with figures.
 
 use serde::Serialize;
+use service::number::{three_digits, whole};
 
 use super::change::Usual;
 use super::table::wrapped;
-use crate::number::{three_digits, whole};
 
 const WIDTH: usize = 80;
 
@@ -104,7 +104,7 @@ impl Survival {
             Back::AtOnce if row.hit_rate >= self.usual.hit_rate => "no dip".to_owned(),
             Back::AtOnce => "at once".to_owned(),
             Back::Within(seconds) => time(seconds),
-            Back::Later(seconds) => format!("not in {}", crate::number::seconds(seconds)),
+            Back::Later(seconds) => format!("not in {}", service::number::seconds(seconds)),
             Back::Calculated => "(calculated)".to_owned(),
             Back::Never => "stays lower".to_owned(),
             Back::MaybeNever => "may stay lower".to_owned(),

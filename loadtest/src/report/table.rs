@@ -1,9 +1,8 @@
 //! Report tables, with a row for each metric and a column for each run, phase or event. The HTML page and the
 //! terminal show the same tables.
 
-use std::fmt::Write as _;
-
 use serde::Serialize;
+use service::text::{Align, table, wrap};
 
 use crate::measure::metrics::Metric;
 
@@ -154,17 +153,13 @@ fn aligned(rows: &[&Row], columns: &[Column], width: usize) -> String {
         .max()
         .unwrap_or(0);
     let titles = longest.min(width.saturating_sub(taken(columns)));
-    let widths: Vec<usize> = columns.iter().map(Column::width).collect();
-    let mut out = String::new();
+    let mut lines = Vec::new();
     let mut put = |title: &str, cells: Vec<Vec<String>>| {
-        let title = cut(title, titles);
-        let height = cells.iter().map(Vec::len).chain([title.len()]).max().unwrap_or(0);
-        for at in 0..height {
-            let mut line = format!("{:<titles$}", title.get(at).map_or("", String::as_str));
-            for (cell, width) in cells.iter().zip(&widths) {
-                let _ = write!(line, "{GAP}{:>width$}", cell.get(at).map_or("", String::as_str));
-            }
-            let _ = writeln!(out, "{}", line.trim_end());
+        let cells = [vec![cut(title, titles)], cells].concat();
+        for at in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+            lines.push(Vec::from_iter(
+                cells.iter().map(|cell| cell.get(at).cloned().unwrap_or_default()),
+            ));
         }
     };
     put(
@@ -180,7 +175,8 @@ fn aligned(rows: &[&Row], columns: &[Column], width: usize) -> String {
             columns.iter().map(|column| column.cells[at].clone()).collect(),
         );
     }
-    out
+    let aligns = [vec![Align::Left], vec![Align::Right; columns.len()]].concat();
+    table(&aligns, &lines)
 }
 
 /// Wraps text like [`wrapped`], but also splits words that are longer than `width`.
@@ -196,32 +192,22 @@ fn cut(text: &str, width: usize) -> Vec<String> {
 /// Wraps text into lines of at most `width` characters, keeping each number together with its unit. A longer
 /// word gets a line of its own.
 #[must_use]
-pub fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut words: Vec<String> = Vec::new();
+pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
+    const NO_BREAK: char = '\u{a0}';
+    let mut joined = String::new();
     for word in text.split_whitespace() {
-        let word: String = word.chars().filter(|c| !c.is_control()).collect();
         let is_unit = UNITS.contains(&word.trim_end_matches(['.', ',', ')']));
-        match words.last_mut() {
-            Some(number) if is_unit && number.ends_with(|c: char| c.is_ascii_digit()) => {
-                *number += &format!(" {word}")
-            }
-            _ => words.push(word),
+        if is_unit && joined.ends_with(|last: char| last.is_ascii_digit()) {
+            joined.push(NO_BREAK);
+        } else if !joined.is_empty() {
+            joined.push(' ');
         }
+        joined.extend(word.chars().filter(|letter| !letter.is_control()));
     }
-    let mut lines = vec![String::new()];
-    for word in words {
-        let line = lines.last_mut().expect("there is always one");
-        let used = line.chars().count();
-        if used > 0 && used + 1 + word.chars().count() > width {
-            lines.push(word);
-        } else {
-            if used > 0 {
-                line.push(' ');
-            }
-            *line += &word;
-        }
-    }
-    lines
+    wrap(&joined, width)
+        .iter()
+        .map(|line| line.replace(NO_BREAK, " "))
+        .collect()
 }
 
 #[cfg(test)]

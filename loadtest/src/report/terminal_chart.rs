@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
+use service::number::short_count;
+
 use crate::measure::outcome::{EventSummary, Outcome, Row, ratio};
 use crate::measure::result::RunResult;
-use crate::number::short_count;
 
 /// The most gets before the first event that the chart covers. Without any window, it covers `AFTER` gets after it.
 const BEFORE: i64 = 40_000;

@@ -1,13 +1,13 @@
 //! The large figures with which a page begins.
 
 use serde::Serialize;
+use service::number::{count, percent, whole};
 
 use super::change::{self, Dip, Hits};
 use super::compare::{Comparison, Runs};
 use super::verdict::Verdict;
 use crate::measure::metrics::Unit;
 use crate::measure::result::RunResult;
-use crate::number::{count, percent, whole};
 use crate::text::lower_first;
 
 /// A comparison of more runs has only its table.

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
+use service::number;
+
 use super::RunError;
 use super::meter::Meter;
 use super::recording::{Recording, Start};
@@ -15,7 +17,6 @@ use crate::measure::description;
 use crate::measure::result::RunResult;
 use crate::model::scale::{Purpose, Sample, Size};
 use crate::model::site::CLOSED_LOOP_RATE;
-use crate::number;
 use crate::record::file::Recorded;
 use crate::scenario::{Length, Loop, Mode, Popularity as Wanted, Scenario};
 use crate::workload::arrival::{Nanos, Schedule};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::Exptime;
 use rand::RngExt as _;
+use service::number::seconds;
 
 use super::RunError;
 use super::herd::Herd;
@@ -18,7 +19,6 @@ use crate::fleet::Fleet;
 use crate::measure::label::{Label, Restart, Target};
 use crate::measure::outcome::EventSummary;
 use crate::model::jitter::client_jitter;
-use crate::number::seconds;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;
 

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use service::number::seconds;
+
 use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::Figures;
-use crate::number::seconds;
 use crate::scenario::{Action, Length, Loop, Offset, PhaseKind, Scenario};
 
 /// A lengthened phase lasts this many times to live. The half puts its end between two waves.

@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
+use service::number::percent;
+
 use crate::drive::lookaside::{Fate, Held, Script};
 use crate::forecast::{Key, habits};
 use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::Figures;
 use crate::model::item::NODE_OVERHEAD_BYTES;
-use crate::number::percent;
 use crate::record::Found;
 use crate::record::about::{About, Server};
 use crate::record::file::Recorded;

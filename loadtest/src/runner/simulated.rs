@@ -15,6 +15,7 @@ use protocol::Exptime;
 use rand::RngExt as _;
 use refill::{Decision, Gate, Missed, Outcome as Decided, Settings};
 use router::{GetErrors, ProtectDatabase};
+use service::number::{percent, whole};
 
 use super::world::{TICK, World, lookaside};
 use super::{Prepared, Progress, RunError};
@@ -29,7 +30,6 @@ use crate::measure::caveat::Caveat;
 use crate::measure::recorder::Curves;
 use crate::measure::result::RunResult;
 use crate::model::item::item_bytes;
-use crate::number::{percent, whole};
 use crate::scenario::{RouterSpec, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::KeySpace;

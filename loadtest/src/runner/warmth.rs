@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use service::number::{percent, whole_time};
+
 use super::build::pace;
 use super::run::Run;
 use super::world::World;
@@ -11,7 +13,6 @@ use crate::measure::caveat::{Caveat, Remark};
 use crate::measure::outcome::{Outcome, Row, ratio};
 use crate::measure::result::RunResult;
 use crate::model::site::{Site, planned_rate};
-use crate::number::{percent, whole_time};
 use crate::scenario::{Loop, Mode, PhaseKind, Scenario};
 use crate::workload::arrival::Nanos;
 use crate::workload::long_run::{NEVER, solve};

@@ -587,7 +587,7 @@ mod tests {
             .split_whitespace()
             .map(|cell| cell.parse().unwrap())
             .collect();
-        let total = crate::number::whole((cells[0] + cells[1]).abs());
+        let total = service::number::whole((cells[0] + cells[1]).abs());
         assert!(
             cells[0] < 0.0 && card.lines().next().unwrap().contains(&format!("{total} ")),
             "{card}"

@@ -218,7 +218,7 @@ fn safe_guides_a_rolling_change_of_replicas() {
 #[test]
 fn status_states_the_capacity_that_the_smallest_member_leaves_and_its_evictions() {
     let mut site = Site::warm(&[1, 2, 3]);
-    let said = site.status_says(1, 0, &["usable capacity 96.0 MiB"]);
+    let said = site.status_says(1, 0, &["usable capacity 96 MiB"]);
     assert!(
         !said.contains("unequal") && !said.contains("were evicted"),
         "{said}"
@@ -228,7 +228,7 @@ fn status_states_the_capacity_that_the_smallest_member_leaves_and_its_evictions(
     site.status_says(
         1,
         0,
-        &["usable capacity 6.0 MiB", "Memory is unequal", "web3 has only"],
+        &["usable capacity 6 MiB", "Memory is unequal", "web3 has only"],
     );
     let (mut client, page) = (site.client(1), "p".repeat(20_000));
     (0..500).for_each(|key| client.set(&format!("page:{key}"), &page));

@@ -10,11 +10,12 @@ use admin_api::topology::{Server, Topology};
 use host::clock;
 use serde_json::{Value, json};
 use service::internal::looks_like_server;
+use service::number::count;
 
 use super::members::Members;
 use crate::progress::{Bar, Goal, Losses, Verdict, Watch, steps};
 use crate::session::{Failure, Session, pause, read};
-use crate::text::{count, paragraph, sentence};
+use crate::text::{paragraph, sentence};
 use crate::{args, coordinator, cures, preview};
 
 pub(super) const POLL: Duration = Duration::from_millis(200);

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use admin_api::checks::Overview;
 use admin_api::pending::Pending;
+use service::number::count;
 
 use super::overview::Cluster as _;
-use crate::text::{count, several, time};
+use crate::text::{several, time};
 
 /// The summary names this many servers at most.
 const NAMED_MAX: usize = 3;

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use admin_api::checks::{Overview, Pool, Server};
 use serde::Serialize;
+use service::number::{bytes, count};
 
 use super::overview::Cluster as _;
-use crate::text::{bytes, count, percent, several, time};
+use crate::text::{percent, several, time};
 
 /// A note appears if a pool can use less than this share of its servers' memory.
 const USABLE_SHARE_MIN: f64 = 0.95;

@@ -3,12 +3,13 @@
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Pool, Router, Server, Unready};
 use serde::Serialize;
+use service::number::count;
 
 use super::members::{lacks_coordinator, own, share_machine};
 use super::overview::{Cluster as _, coordinator, hit_rate_at};
 use super::readiness::is_in_sync;
 use super::server_state;
-use crate::text::{WIDTH, count, millis, percent};
+use crate::text::{WIDTH, millis, percent};
 
 pub(super) const HEADINGS: [&str; 10] = [
     "MACHINE", "STATE", "ROLE", "SYNC", ">HITS", ">REQ/S", ">ITEMS", ">FULL", ">EVICTED", ">LATENCY",

@@ -26,9 +26,10 @@ use overview::hit_rate_at;
 pub(crate) use overview::{Cluster, hit_rate, way_to_coordinator, why_reads_miss};
 pub(crate) use problem::Problem;
 pub(crate) use problems::{notes, problems};
+use service::number::{bytes, count};
 
 use crate::progress::{Bar, steps};
-use crate::text::{WIDTH, bytes, count, millis, paragraph, percent, several, table_within, time};
+use crate::text::{WIDTH, millis, paragraph, percent, several, table_within, time};
 
 /// Longer tables show only this many rows, first those that are not in order. `--json` has all.
 const SERVER_ROWS: usize = 8;

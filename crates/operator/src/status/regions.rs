@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use admin_api::checks::{Overview, Region, Report, Router};
+use service::number::count;
 
 use super::overview::Cluster as _;
 use super::problem::{Problem, problem};
-use crate::text::{count, several, time};
+use crate::text::{several, time};
 
 /// Another region may be this many seconds behind. Its clients read stale values meanwhile.
 const BEHIND_MAX_SECONDS: f64 = 10.0;

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use admin_api::change::Trouble;
 use admin_api::checks::{MovedName, Overview, Report, Unready, Unused};
+use service::number::count;
 
 use super::overview::{Cluster as _, has_just_started, way_to_coordinator};
 use super::problem::{Problem, problem};
 use super::{members, regions};
 use crate::cures;
-use crate::text::{count, several, time};
+use crate::text::{several, time};
 
 /// Pending deletes may wait for this many seconds. Longer is a problem.
 const BEHIND_MAX_SECONDS: u32 = 60;

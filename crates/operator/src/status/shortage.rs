@@ -1,9 +1,9 @@
 //! Servers that the system keeps below their memory limit.
 
 use admin_api::checks::{Overview, Server, Shortage};
+use service::number::bytes;
 
 use super::problem::{Problem, problem};
-use crate::text::bytes;
 
 pub(super) fn problems(cluster: &Overview) -> Vec<Problem> {
     let servers = cluster.pools.iter().flat_map(|pool| &pool.servers);
@@ -56,7 +56,7 @@ mod tests {
             };
             assert_eq!(problem.code, "server_lacks_memory");
             assert!(
-                problem.what.contains(words) && problem.what.contains("1.0 MiB of its 64.0 MiB"),
+                problem.what.contains(words) && problem.what.contains("1 MiB of its 64 MiB"),
                 "{problem:?}"
             );
         }

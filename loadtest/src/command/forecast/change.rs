@@ -1,6 +1,8 @@
 //! Formats the forecast for one planned server change: the hit rate right after it and in the long run.
 
 use cluster::{HashKind, Placement, PlacementError, Server, Topology};
+use service::number::{bytes, percent, seconds, whole};
+use service::text::table;
 
 use super::ForecastArgs;
 use super::evidence::Evidence;
@@ -8,9 +10,7 @@ use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Forecast, Member, Model};
 use crate::model::movement::{is_modulo, moved_by_modulo};
-use crate::number::{bytes, percent, seconds, whole};
 use crate::report::survival::Back;
-use crate::table;
 use crate::workload::seed::mix;
 
 /// Memory factors and row labels for the final table.
@@ -413,7 +413,7 @@ fn curve(fleet: &Fleet, forecast: &Forecast, copied: Option<&Forecast>) -> Strin
         for_good,
         copied.map(|copied| copied.for_good),
     ));
-    format!("\n{}", table::lines(&rows))
+    format!("\n{}", table(&[], &rows))
 }
 
 /// Formats a table of hit rates with one server more or fewer, and with half or double the memory. `~` marks
@@ -439,7 +439,7 @@ fn other_fleets(fleet: &Fleet, model: &Model<'_>, planned: &Planned) -> Result<S
         })?;
         rows.push([vec![name.to_owned()], cells].concat());
     }
-    let table = table::lines(&rows);
+    let table = table(&[], &rows);
     let legend = if table.contains('~') {
         " (~ is extrapolated)"
     } else {

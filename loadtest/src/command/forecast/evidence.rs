@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use cluster::HashKind;
+use service::number::{percent, whole};
 
 use super::ForecastArgs;
 use crate::command::observe::{self, Limits, Observed};
 use crate::forecast::{Capacity, Fleet, Member, Share, Traffic};
-use crate::number::{percent, whole};
 use crate::program;
 use crate::record::about::{About, Server};
 use crate::record::file::Recorded;

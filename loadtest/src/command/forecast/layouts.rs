@@ -2,16 +2,16 @@
 
 use admin_api::forecast::{self as api, Change, Pool};
 use serde_json::json;
+use service::number::{bytes, percent, percent_range, whole};
+use service::text::table;
 
 use super::change::Planned;
 use super::evidence::Evidence;
 use super::words::{self, NoForecast, for_each, paragraph, resized};
 use crate::command::progress;
 use crate::forecast::{Fleet, Member, Model};
-use crate::number::{bytes, percent, percent_range, whole};
 use crate::report::change::Usual;
 use crate::report::survival::time;
-use crate::table;
 
 /// A store cannot be simulated with less memory.
 const SERVER_BYTES_MIN: f64 = (1 << 20) as f64;
@@ -259,7 +259,7 @@ impl Layouts {
         format!(
             "{}\n{}\n{}{}",
             paragraph(&self.headline(), ""),
-            table::lines(&rows),
+            table(&[], &rows),
             paragraph(&cluster, ""),
             words::warnings(self.warnings.clone())
         )

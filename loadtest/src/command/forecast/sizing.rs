@@ -1,16 +1,16 @@
 //! Formats the output of `loadtest forecast` when no change is given: the fleet's size and the size it needs.
 
 use cluster::PlacementError;
+use service::number::{self, percent, seconds, three_digits, whole};
+use service::text::table;
 
 use super::evidence::Evidence;
 use super::words::{self, NoForecast, bar, for_each, paragraph, resized, usual};
 use crate::command::observe::Contents;
 use crate::command::progress;
 use crate::forecast::{Capacity, Change, Fleet, Member, Model};
-use crate::number::{self, percent, seconds, three_digits, whole};
 use crate::record::Found;
 use crate::report::survival::Back;
-use crate::table;
 use crate::workload::trace::Op;
 
 /// The memory sizes in the hit rate chart, as multiples of today's memory.
@@ -117,7 +117,7 @@ pub(super) fn answer(
 }
 
 fn indented(rows: &[Vec<String>]) -> String {
-    table::lines(rows)
+    table(&[], rows)
         .lines()
         .map(|line| format!("  {line}\n"))
         .collect()

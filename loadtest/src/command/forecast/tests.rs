@@ -124,7 +124,7 @@ fn the_warning_about_extrapolated_figures_names_the_time_that_the_largest_memory
     let fleet = evidence.fleet().unwrap();
     let model = Model::fit(&fleet, 4.0, &mut || {}).unwrap();
     let warning = words::guessed(&fleet, &model, [2.0, 4.0], "These are").unwrap();
-    let longest = crate::number::seconds(model.guess(4.0).unwrap().retention_seconds);
+    let longest = service::number::seconds(model.guess(4.0).unwrap().retention_seconds);
     assert!(
         warning.contains(&longest) && warning.contains("all your keys"),
         "{warning}"

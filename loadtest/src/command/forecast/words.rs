@@ -2,9 +2,9 @@
 //! change.
 
 use cluster::PlacementError;
+use service::number::{factor, percent, seconds, three_digits};
 
 use crate::forecast::{Capacity, Fleet, Forecast, Member, Model};
-use crate::number::{factor, percent, seconds, three_digits};
 use crate::record::about::{About, Server};
 use crate::report::change::Usual;
 use crate::report::survival::{Back, Survival};

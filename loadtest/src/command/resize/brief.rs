@@ -1,11 +1,12 @@
 //! The short answer of `resize` for a site's numbers: the verdict, the table, a line for each decision, and the
 //! assumptions that can turn the verdict.
 
+use service::number::{percent, short_count, whole};
+
 use super::calculation::{Calculation, servers};
 use super::memory::bytes;
 use super::{WIDTH, lines};
 use crate::model::limits::Steps;
-use crate::number::{percent, short_count, whole};
 use crate::report::survival::{reads, share, time};
 use crate::report::table::wrapped;
 

@@ -3,13 +3,13 @@
 
 use cluster::{HashKind, KeyHash};
 use serde_json::{Value, json};
+use service::number::count;
 
 use super::ResizeArgs;
 use super::memory::{Memory, bytes, percent_more};
 use super::way::Way;
 use crate::model::limits::{Dashboard, Steps};
 use crate::model::movement::{Spread, lost_share};
-use crate::number::count;
 use crate::program;
 use crate::report::change::Usual;
 use crate::report::survival::{Back, Survival, reads, share, time};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use admin_api::forecast::Pool;
+use service::number::count;
 
 use crate::model::item::item_len;
 use crate::model::limits::Dashboard;
-use crate::number::count;
 use crate::quantity;
 use crate::scenario::TIME_MAX;
 

@@ -1,13 +1,13 @@
 //! Whether a site's items fit into its servers during and after a change, and what that does to its hit rate for good.
 
 use admin_api::forecast::Row;
+use service::number::{self, percent, percent_range, whole};
 
 use super::ResizeArgs;
 use super::dashboard::KEY_LEN;
 use crate::model::item::item_bytes;
 use crate::model::limits::Dashboard;
 use crate::model::movement::Movement;
-use crate::number::{self, percent, percent_range, whole};
 use crate::report::survival::share;
 
 /// Servers whose items take the first share of their memory evict none. From the second on, any miss may be an eviction.

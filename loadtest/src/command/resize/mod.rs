@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use cluster::HashKind;
 use serde_json::{Value, json};
+use service::number::count;
 
 use self::calculation::Calculation;
 use self::dashboard::DashboardArgs;
@@ -29,7 +30,6 @@ use super::running::RunningArgs;
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::ratio;
-use crate::number::count;
 use crate::program;
 use crate::quantity;
 use crate::report::cold_warm::{details, example, headline};

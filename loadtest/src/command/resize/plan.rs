@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use cluster::HashKind;
+use service::number::{bytes, count, percent, three_digits};
 
 use super::ResizeArgs;
 use super::way::Way;
 use crate::measure::caveat::Caveat;
 use crate::model::item::OVERHEAD_BYTES_MAX;
-use crate::number::{bytes, count, percent, three_digits};
 use crate::program;
 use crate::record::about::About;
 use crate::record::file::Recorded;

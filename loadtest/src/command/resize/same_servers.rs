@@ -1,6 +1,7 @@
 //! `resize --trace` with as many servers as before: compares their memory or their replicas.
 
 use serde_json::json;
+use service::number::{bytes, count, percent};
 
 use super::measured::Measured;
 use super::plan::Plan;
@@ -8,7 +9,6 @@ use super::way::Way;
 use super::{ResizeArgs, lines, print_json, wrong};
 use crate::exit::Exit;
 use crate::measure::caveat::Caveat;
-use crate::number::{bytes, count, percent};
 use crate::program;
 use crate::record::replicas::Replicas;
 use crate::report::compare::Comparison;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cache_node::embedded::{Config, Jitter};
 use service::amount::time_text;
+use service::number::{count, percent, short_count, whole};
 
 use super::ResizeArgs;
 use super::calculation::Calculation;
@@ -13,7 +14,6 @@ use crate::model::item::item_bytes;
 use crate::model::limits::Dashboard;
 use crate::model::scale::Purpose;
 use crate::model::site::mean_life;
-use crate::number::{count, percent, short_count, whole};
 use crate::record::replicas::Layout;
 use crate::runner::{self, Meter, Prepared};
 use crate::scenario::{KEYS_MAX, NODES_MAX, Scenario};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use cluster::Placement;
+use service::number::{count, percent};
 
 use super::probe::Seen;
-use crate::number::{count, percent};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {

@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::{HashKind, Placement, Server, Topology};
+use service::number::{count, percent};
 
 use crate::exit::Exit;
-use crate::number::{count, percent};
 use crate::program;
 use crate::quantity;
 use judge::{Finding, Shape};

@@ -1,9 +1,10 @@
 //! Describes a threshold condition in words. For example, `cold.first_1k >= 0.75 * steady.hit_rate` becomes
 //! "Hit rate in the first 1,000 requests after the change (cold) ≥ 0.75 × hit rate (steady)".
 
+use service::number::three_digits;
+
 use super::{Condition, Term};
 use crate::measure::metrics::Unit;
-use crate::number::three_digits;
 use crate::text::lower_first as lower;
 
 impl Condition {

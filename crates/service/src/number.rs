@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 /// Placeholder for a value that was not measured.
-pub(crate) const UNKNOWN: &str = "–";
+pub const UNKNOWN: &str = "–";
 
 /// Formats an integer with thousands separators, such as `1,234,567`.
 #[must_use]
-pub(crate) fn count(value: u64) -> String {
+pub fn count(value: u64) -> String {
     let digits = value.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
     for (at, digit) in digits.chars().enumerate() {
@@ -21,7 +21,7 @@ pub(crate) fn count(value: u64) -> String {
 
 /// Rounds to a whole number and formats it with thousands separators, such as `4,000`.
 #[must_use]
-pub(crate) fn whole(value: f64) -> String {
+pub fn whole(value: f64) -> String {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -33,7 +33,7 @@ pub(crate) fn whole(value: f64) -> String {
 
 /// Formats a count with three significant digits, such as `812`, `12.8 k` or `1.25 M`.
 #[must_use]
-pub(crate) fn short_count(value: f64) -> String {
+pub fn short_count(value: f64) -> String {
     for (limit, divisor, unit) in [
         (999.5, 1.0, ""),
         (999_500.0, 1e3, " k"),
@@ -49,7 +49,7 @@ pub(crate) fn short_count(value: f64) -> String {
 
 /// Formats a number with about three digits and no trailing zeros, such as `0.83`, `12.8` or `643`.
 #[must_use]
-pub(crate) fn three_digits(value: f64) -> String {
+pub fn three_digits(value: f64) -> String {
     let decimals = match value.abs() {
         v if v >= 99.95 || v == 0.0 => 0,
         v if v >= 9.995 => 1,
@@ -66,7 +66,7 @@ pub(crate) fn three_digits(value: f64) -> String {
 /// Formats a fraction as a percentage, such as `86.6 %`. `None` becomes a dash. Only all is `100.0 %` and only nothing
 /// is `0.0 %`, so a fraction within a tenth of a point of either gets up to six decimals.
 #[must_use]
-pub(crate) fn percent(value: Option<f64>) -> String {
+pub fn percent(value: Option<f64>) -> String {
     let Some(value) = value.filter(|value| value.is_finite()) else {
         return UNKNOWN.to_owned();
     };
@@ -79,7 +79,7 @@ pub(crate) fn percent(value: Option<f64>) -> String {
 
 /// Formats a ratio as a factor, such as `1.23×`.
 #[must_use]
-pub(crate) fn factor(value: Option<f64>) -> String {
+pub fn factor(value: Option<f64>) -> String {
     match value {
         Some(value) if value.is_finite() => format!(
             "{}×",
@@ -96,7 +96,7 @@ pub(crate) fn factor(value: Option<f64>) -> String {
 
 /// Formats seconds in a suitable unit, such as `400 ms`, `3.2 s`, `2m41s` or `1h05m`.
 #[must_use]
-pub(crate) fn seconds(value: f64) -> String {
+pub fn seconds(value: f64) -> String {
     match value {
         v if !v.is_finite() => "never".to_owned(),
         0.0 => "0 s".to_owned(),
@@ -108,7 +108,7 @@ pub(crate) fn seconds(value: f64) -> String {
 
 /// Formats a duration without fractions, such as `41s`, `2m41s` or `1h05m`.
 #[must_use]
-pub(crate) fn whole_time(time: Duration) -> String {
+pub fn whole_time(time: Duration) -> String {
     let total = time.as_secs_f64().round();
     #[expect(
         clippy::cast_possible_truncation,
@@ -125,23 +125,24 @@ pub(crate) fn whole_time(time: Duration) -> String {
 
 /// Formats a byte count in binary units, such as `27.9 MiB`.
 #[must_use]
-pub(crate) fn bytes(value: u64) -> String {
+pub fn bytes(value: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
     let value = value as f64;
     for (limit, divisor, unit) in [
         (1_024.0, 1.0, "B"),
         (1_048_576.0, 1_024.0, "KiB"),
         (1_073_741_824.0, 1_048_576.0, "MiB"),
+        (1_099_511_627_776.0, 1_073_741_824.0, "GiB"),
     ] {
         if value < limit {
             return format!("{} {unit}", three_digits(value / divisor));
         }
     }
-    format!("{} GiB", three_digits(value / 1_073_741_824.0))
+    format!("{} TiB", three_digits(value / 1_099_511_627_776.0))
 }
 
 /// Two shares as `84 to 88 %`, rounded outwards.
-pub(crate) fn percent_range([low, high]: [f64; 2]) -> String {
+pub fn percent_range([low, high]: [f64; 2]) -> String {
     format!("{:.0} to {:.0} %", (100.0 * low).floor(), (100.0 * high).ceil())
 }
 
@@ -180,8 +181,8 @@ mod tests {
             ["0.4 ms", "250 ms", "3.21 s", "60 s", "2m41s", "1h05m", "never"]
         );
         assert_eq!(
-            [512, 29_227_218, 5 << 30].map(bytes),
-            ["512 B", "27.9 MiB", "5 GiB"]
+            [512, 29_227_218, 5 << 30, 3 << 39].map(bytes),
+            ["512 B", "27.9 MiB", "5 GiB", "1.5 TiB"]
         );
     }
 }
