@@ -13,12 +13,11 @@ use servers::internal::host_name;
 use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
 pub use service::http::Answer;
-use service::http::Request;
+use service::http::{Connection, Request, Response};
 use tokio::runtime::{self, Handle};
 use tokio::time::timeout;
 
 use super::backoff::{AWAY_PAUSE_MAX, Backoff, OVERLOADED_PAUSE_MAX};
-use super::connection::{Connection, Response};
 use super::store::StoreError;
 
 /// Timeout for connecting to the coordination store, and for its reply.

@@ -16,7 +16,6 @@
 //! ```
 
 mod backoff;
-mod connection;
 pub mod contents;
 pub mod store;
 

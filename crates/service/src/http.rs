@@ -1,10 +1,12 @@
-//! The HTTP client of all programs: one request over a connection that the caller has opened.
+//! The HTTP client of all programs. The caller opens the stream.
 
-use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+use std::{fmt, io};
 
 use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::{StatusCode, header};
 use hyper_util::rt::TokioIo;
@@ -13,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::http_failure::failure;
 
 /// Maximum size of a response's body, in bytes. It fits thousands of records of the coordination store.
-const ANSWER_LEN_MAX: usize = 16 << 20;
+const ANSWER_MAX_BYTES: usize = 16 << 20;
 
 /// An HTTP request.
 #[derive(Debug, Clone, Copy)]
@@ -47,53 +49,155 @@ impl Answer {
     }
 }
 
-impl Request<'_> {
-    /// Sends the request over `stream`, which is connected to `peer`. The caller sets the timeout.
+type Driver = Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>;
+
+/// An HTTP connection that carries one request after another. It has no task: only a request drives it.
+pub struct Connection {
+    sender: http1::SendRequest<String>,
+    /// Reads and writes the socket. `None` once the connection has ended.
+    driver: Option<Driver>,
+    peer: SocketAddr,
+}
+
+/// An [`Answer`], with what a caller needs who asks again or reads on.
+pub struct Response {
+    pub answer: Answer,
+    /// The pause that the header `Retry-After` asks for.
+    pub retry_after: Option<Duration>,
+    /// What follows the body of `answer`, if that was enough before its end.
+    rest: Option<(Connection, Incoming)>,
+}
+
+/// The lines of a response that goes on, such as the events of a watch.
+#[derive(Debug)]
+pub struct Lines {
+    buffer: Vec<u8>,
+    rest: Option<(Connection, Incoming)>,
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Connection({})", self.peer)
+    }
+}
+
+impl Connection {
+    /// Uses `stream`, which is connected to `peer`.
+    pub async fn over(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        peer: SocketAddr,
+    ) -> io::Result<Self> {
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(failure)?;
+        Ok(Self {
+            sender,
+            driver: Some(Box::pin(driver)),
+            peer,
+        })
+    }
+
+    pub const fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
+    /// Also returns the connection, if it can carry another request. The caller sets the timeout.
     ///
     /// # Errors
     /// Fails if the connection breaks, or if the response is not HTTP or is too long.
-    pub async fn send(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Unpin,
-        peer: SocketAddr,
-    ) -> io::Result<Answer> {
-        let kind = match self.method {
+    pub async fn send(mut self, request: Request<'_>) -> io::Result<(Response, Option<Self>)> {
+        let kind = match request.method {
             "PATCH" => "application/json-patch+json",
             _ => "application/json",
         };
-        let mut request = hyper::Request::builder()
-            .method(self.method)
-            .uri(self.path)
+        let mut head = hyper::Request::builder()
+            .method(request.method)
+            .uri(request.path)
             // Send the IP address as `Host`, because an admin port rejects host names that it does not know.
-            .header(header::HOST, peer.to_string())
+            .header(header::HOST, self.peer.to_string())
             .header(header::CONTENT_TYPE, kind)
-            .header(header::CONTENT_LENGTH, self.body.len());
-        if let Some(authorization) = self.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
+            .header(header::CONTENT_LENGTH, request.body.len());
+        if let Some(authorization) = request.authorization {
+            head = head.header(header::AUTHORIZATION, authorization);
         }
-        let request = request.body(self.body.to_owned()).map_err(io::Error::other)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failure)?;
-        let mut answer = pin!(async {
-            let mut response = sender.send_request(request).await.map_err(failure)?;
-            let mut body = Vec::new();
-            while !(self.enough)(&body)
-                && let Some(frame) = response.frame().await
-            {
-                body.extend(frame.map_err(failure)?.into_data().unwrap_or_default());
-                if body.len() > ANSWER_LEN_MAX {
-                    return Err(io::Error::other("the answer is too long"));
-                }
-            }
-            Ok(Answer {
-                status: response.status(),
-                body,
-            })
+        let message = head.body(request.body.to_owned()).map_err(io::Error::other)?;
+        let Self { sender, driver, .. } = &mut self;
+        let response = driven(driver, async {
+            sender.ready().await?;
+            sender.send_request(message).await
         });
+        let (head, mut incoming) = response.await.map_err(failure)?.into_parts();
+        let status = head.status;
+        let mut body = Vec::new();
+        let mut has_ended = false;
+        while !(has_ended || status.is_success() && (request.enough)(&body)) {
+            has_ended = !self.receive(&mut incoming, &mut body).await?;
+        }
+        let seconds = head.headers.get(header::RETRY_AFTER);
+        let seconds = seconds.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+        let (rest, free) = match has_ended {
+            true => (None, self.driver.is_some().then_some(self)),
+            false => (Some((self, incoming)), None),
+        };
+        let response = Response {
+            answer: Answer { status, body },
+            retry_after: seconds.map(Duration::from_secs),
+            rest,
+        };
+        Ok((response, free))
+    }
+
+    /// Adds the next piece of a body to `buffer`. Returns false at its end.
+    async fn receive(&mut self, incoming: &mut Incoming, buffer: &mut Vec<u8>) -> io::Result<bool> {
+        let Some(frame) = driven(&mut self.driver, incoming.frame()).await else {
+            return Ok(false);
+        };
+        buffer.extend(frame.map_err(failure)?.into_data().unwrap_or_default());
+        if buffer.len() > ANSWER_MAX_BYTES {
+            return Err(io::Error::other("the answer is too long"));
+        }
+        Ok(true)
+    }
+}
+
+/// Awaits `work`, which needs the socket to be read and written.
+async fn driven<T>(driver: &mut Option<Driver>, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    if let Some(running) = driver {
         tokio::select! {
-            answer = &mut answer => answer,
-            // The server has closed the connection, but its response may still be buffered, so go on reading
-            // it.
-            _ = connection => answer.await,
+            done = &mut work => return done,
+            _ = running => {}
+        }
+    }
+    // The server has closed the connection, but its response may still be buffered.
+    *driver = None;
+    work.await
+}
+
+impl Response {
+    pub fn into_lines(self) -> Lines {
+        Lines {
+            buffer: self.answer.body,
+            rest: self.rest,
+        }
+    }
+}
+
+impl Lines {
+    /// The next whole line. `None` once the response has ended or failed. A call that is cancelled loses nothing.
+    pub async fn next(&mut self) -> Option<Vec<u8>> {
+        let mut searched = 0;
+        loop {
+            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                return Some(self.buffer.drain(..=searched + end).collect());
+            }
+            searched = self.buffer.len();
+            let (connection, incoming) = self.rest.as_mut()?;
+            if !connection
+                .receive(incoming, &mut self.buffer)
+                .await
+                .unwrap_or(false)
+            {
+                self.rest = None;
+            }
         }
     }
 }

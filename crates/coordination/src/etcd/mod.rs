@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
+use service::http::Response;
 use tokio::time::timeout;
 
-use super::connection::Response;
 use super::http::{Answer, Question, Secured, Servers};
 use super::store::{Record, Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 use watches::{Watch, Watches};

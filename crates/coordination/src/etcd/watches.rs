@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 use servers::clock;
+use service::http::Lines;
 use tokio::runtime::{self, Handle};
 
 use super::{KeyValue, Streamed};
-use crate::connection::Lines;
 use crate::store::{Revision, WATCH_MAX};
 
 /// The client closes a watch that it has not used for this long. Otherwise unread events would fill its socket.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use servers::clock;
 use servers::tls::{ReloadMode, ServerFiles, Tls};
+use service::http::{Lines, Response};
 use tokio::time::timeout;
 use url::Url;
 
-use crate::connection::{Lines, Response};
 use crate::http::{Answer, PROMPT_MAX, Question, REPLY_TIMEOUT, Secured, Servers};
 use crate::store::StoreError;
 

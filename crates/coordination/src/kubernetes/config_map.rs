@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
+use service::http::Lines;
 
 use super::api::Api;
-use crate::connection::Lines;
 use crate::http::{Answer, Question};
 use crate::store::StoreError;
 

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::token::{Token, TokenError};
-use crate::http::Request;
+use crate::http::{Connection, Request};
 use crate::system_names::look_up_in_thread;
 
 /// The default timeout of a request.
@@ -116,7 +116,8 @@ pub async fn send(
     let exchange = async {
         let stream = TcpStream::connect(&*look_up_in_thread(address).await?).await?;
         let peer = stream.peer_addr()?;
-        request.send(stream, peer).await
+        let (response, _) = Connection::over(stream, peer).await?.send(request).await?;
+        Ok(response.answer)
     };
     let answer = timeout(time_limit, exchange).await;
     let answer = answer
