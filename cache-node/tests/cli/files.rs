@@ -49,10 +49,10 @@ fn a_file_is_taken_in_every_form_that_people_use() {
 }
 
 #[test]
-fn arguments_copied_from_manifests_and_web_pages_are_accepted() {
+fn arguments_of_manifests_are_accepted_and_stray_words_are_refused() {
     for (args, expected) in [
         (&["--memory-limit=64", "modern", "-v"][..], Some(0)),
-        (&["–m", "64", "—conn-limit=7"], Some(0)),
+        (&["–m", "64", "—conn-limit=7"], Some(2)),
         (&["-m", "64Mi"], Some(0)),
         (&["-m", "64", "1024"], Some(2)),
         (&["-y"], Some(2)),

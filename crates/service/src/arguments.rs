@@ -3,12 +3,9 @@
 //! - A flag and its value in one argument: `"-m 256"`, `"--extended=modern,track_sizes"`, `"-m 64 -c 1024"`.
 //! - An empty argument, such as one from an unset variable.
 //! - A value surrounded by spaces, a carriage return or one pair of quotes.
-//! - A typographic dash instead of `-` or `--`, and `_` instead of `-` in a flag name: `–m 64`,
-//!   `--max_item_size`.
 //!
 //! A value that is a separate argument is never split, so JSON and lists with spaces stay intact.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command};
@@ -64,8 +61,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn argument(&mut self, text: &str) {
-        let trimmed = self.with_usual_dashes(text.trim());
-        let trimmed = trimmed.as_ref();
+        let trimmed = text.trim();
         if trimmed == "--" {
             self.takes_rest = true;
             return self.read.push(trimmed.into());
@@ -82,29 +78,6 @@ impl Reader<'_> {
             return;
         }
         self.value(trimmed);
-    }
-
-    /// Replaces typographic dashes and underscores in a flag's name with `-`. A flag's value is left
-    /// unchanged.
-    fn with_usual_dashes<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        const LONG_DASHES: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
-        if self.values_expected > 0 {
-            return text.into();
-        }
-        if text.starts_with(LONG_DASHES) {
-            let flag = text.trim_start_matches(LONG_DASHES).trim_start_matches('-');
-            let name = &flag[..name_end(flag)];
-            let is_long = name.chars().count() > 1 && (self.long(name).is_some() || name.contains('-'));
-            return format!("{}{flag}", if is_long { "--" } else { "-" }).into();
-        }
-        let Some(flag) = text.strip_prefix("--") else {
-            return text.into();
-        };
-        let (name, rest) = flag.split_at(name_end(flag));
-        if name.contains('_') && self.long(name).is_none() {
-            return format!("--{}{rest}", name.replace('_', "-")).into();
-        }
-        text.into()
     }
 
     /// Handles an argument that is not a flag: a flag's value, a subcommand or a positional argument.
@@ -322,15 +295,6 @@ mod tests {
             (&["-m 64 -c 1024 -v"], &["-m", "64", "-c", "1024", "-v"]),
             (&["-v -d"], &["-v", "-d"]),
             (&["-e get key"], &["-e", "get", "key"]),
-            (&["–m", "64", "—vv", "–m64"], &["-m", "64", "-vv", "-m=64"]),
-            (
-                &["—memory-limit=64", "–port 7"],
-                &["--memory-limit=64", "--port=7"],
-            ),
-            (
-                &["--memory_limit=64", "--not_known"],
-                &["--memory-limit=64", "--not-known"],
-            ),
             (&["run ", "a.toml\r", "-n 3"], &["run", "a.toml", "-n=3"]),
         ] {
             assert_eq!(normal(written), read, "{written:?}");
