@@ -184,7 +184,7 @@ mod tests {
             ),
             (
                 "COMMIT (at 2024-02-29 12:34:56+01)",
-                "Some(Commit { at_us: None })",
+                "Some(Commit { at_us: Some(1709206496000000) })",
             ),
             (
                 "table public.users: INSERT: id[integer]:7 name[character varying]:'O''Brien: x' tags[integer[]]:'{1,2}' bio[text]:null ok[boolean]:true",
