@@ -1,5 +1,5 @@
 //! Orders the functions of the program.
 
 fn main() {
-    link_order::internal::apply();
+    link_order::apply();
 }

@@ -91,7 +91,7 @@ impl Clock {
         if matches!(self.0, Kind::Manual(_)) {
             return None;
         }
-        let id = host::internal::boot_id()?;
+        let id = host::boot_id()?;
         let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
         Some((id, uptime.split('.').next()?.parse().ok()?))
     }

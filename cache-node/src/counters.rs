@@ -1,7 +1,7 @@
 //! Per-worker counters, named as in memcached's `stats`. Each set has one writer, so an increment is a plain
 //! addition. Any thread may read and sum them.
 
-use miss_reason::internal::Finding;
+use miss_reason::Finding;
 pub(crate) use service::counter::Counter;
 
 use crate::looks::Looks;

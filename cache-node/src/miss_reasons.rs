@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use cluster::selection::Selector;
-use miss_reason::internal::{Cause, Cover, Finding, Futile, KeyHash, Note, Sample, State, Tick};
-use miss_reason::{Evidence, Reason, classify};
+use miss_reason::{
+    Cause, Cover, Evidence, Finding, Futile, KeyHash, Note, Reason, Sample, State, Tick, classify,
+};
 use parking_lot::RwLock;
 
 use crate::counters::Counters;

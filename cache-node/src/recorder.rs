@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use miss_reason::internal::{Causes, Finding, Tally, add_causes, sentence};
-use miss_reason::{ByReason, Reason};
+use miss_reason::{ByReason, Causes, Finding, Reason, Tally, add_causes, sentence};
 use parking_lot::{Mutex, MutexGuard};
 use service::amount;
 use service::history::{self, Counted, History, Kind, Measure, Point, Subject, Tone};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::selection::internal::Cost;
-use cluster::selection::{Selection, Selector};
+use cluster::selection::{Cost, Selection, Selector};
 use parking_lot::Mutex;
 
 use crate::budget::Budget;

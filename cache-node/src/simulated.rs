@@ -41,7 +41,6 @@ pub struct Saved {
 }
 
 /// A running node as a snapshot of its virtual machine has it.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     saved: Saved,
@@ -101,7 +100,6 @@ impl Process {
     }
 
     /// Takes a snapshot, and keeps running.
-    #[doc(hidden)]
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             saved: self.save(),
@@ -113,7 +111,6 @@ impl Process {
     }
 
     /// Returns the process of a snapshot, without its connections. Nothing in its `stats` shows a restart.
-    #[doc(hidden)]
     pub fn revert(seed: u64, now: UnixSeconds, snapshot: Snapshot) -> Self {
         let mut process = Self::start(seed, now, Some(&snapshot.saved));
         process.node.identity = snapshot.identity;
@@ -124,13 +121,11 @@ impl Process {
     }
 
     /// Moves the clock to this Unix time. [`Self::serve`] moves it only by whole seconds.
-    #[doc(hidden)]
     pub fn advance_to(&mut self, time: Duration) {
         self.clock.advance_to(time);
     }
 
     /// Takes no more staged writes, as at the start of an orderly stop. Returns whether any stage is left.
-    #[doc(hidden)]
     pub fn decline_stages(&self) -> bool {
         self.node.declines_stages.store(true, Ordering::Relaxed);
         !self.node.staged_keys(Duration::ZERO).is_empty()

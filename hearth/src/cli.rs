@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use router::embedded::internal::{KeptSockets, take_stored};
+use router::embedded::member::{KeptSockets, take_stored};
 
 use crate::options::Options;
 use crate::{entry, serve};
@@ -65,7 +65,7 @@ const OPERATE: usize = 2;
 #[derive(Debug, Parser)]
 #[command(
     name = "hearth",
-    version = service::internal::version(),
+    version = service::version(),
     about = "A memcached-compatible cache cluster that stays warm: server, router, operator's commands and load tester",
     after_help = EXAMPLES,
     disable_help_subcommand = true,
@@ -79,11 +79,11 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(Box<Options>),
-    Init(operator::internal::Init),
+    Init(operator::Init),
     #[command(flatten)]
     Operator(operator::Command),
     /// Make this router the coordinator
-    Promote(operator::internal::Promote),
+    Promote(operator::Promote),
 }
 
 /// Runs the program with the command line and the environment of this process.
@@ -118,9 +118,9 @@ fn run(mut args: Vec<OsString>, kept: KeptSockets) -> ExitCode {
     loadtest::end_with_owner();
     match Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(options) => serve::main(&options, kept),
-        Command::Init(args) => operator::internal::init(&args),
+        Command::Init(args) => operator::init(&args),
         Command::Operator(command) => operator::run(&command),
-        Command::Promote(args) => operator::internal::run_promote(&args),
+        Command::Promote(args) => operator::run_promote(&args),
     }
 }
 

@@ -6,9 +6,9 @@ use std::num::NonZero;
 use std::path::Path;
 use std::time::Duration;
 
-use cache_node::embedded::internal as node;
+use cache_node::embedded::member as node;
 use router::FlushPolicy;
-use router::embedded::internal as proxy;
+use router::embedded::member as proxy;
 
 use crate::options::{Options, SERVER_PORT};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-use router::embedded::internal::Ports;
+use router::embedded::member::Ports;
 
 const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
@@ -40,11 +40,10 @@ fn clients(words: &[String], port: u16, loopback: &[IpAddr]) -> Result<Vec<Socke
         let ips = match host.trim_matches(['[', ']']) {
             "*" => vec![Ipv6Addr::UNSPECIFIED.into()],
             "localhost" => loopback.to_vec(),
-            host => (service::internal::ask_system(host)
-                .map(|found| found.iter().map(SocketAddr::ip).collect()))
-            .map_err(|_unknown| {
-                format!("-l: {word:?} is not an address of this machine, such as 127.0.0.1 or ::")
-            })?,
+            host => (service::ask_system(host).map(|found| found.iter().map(SocketAddr::ip).collect()))
+                .map_err(|_unknown| {
+                    format!("-l: {word:?} is not an address of this machine, such as 127.0.0.1 or ::")
+                })?,
         };
         all.extend(ips.into_iter().map(|ip| SocketAddr::new(ip, port)));
     }

@@ -9,11 +9,10 @@ use std::process::{Command, ExitCode};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::member::{Member, Server, Stage};
-use cache_node::embedded::internal as node;
+use cache_node::embedded::member as node;
 use router::OwnZone;
-use router::embedded::internal::{
+use router::embedded::member::{
     self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Security, Stream,
     Wishes,
 };
@@ -153,12 +152,11 @@ impl<'o> Prepared<'o> {
         let address = server
             .as_ref()
             .and_then(|line| Some(line.config.listen.first()?.address));
-        identity.describe(address.map(|address| {
-            build!(Server {
-                address: address.to_string(),
-                zone,
-                uses_tls
-            })
+        identity.describe(address.map(|address| Server {
+            address: address.to_string(),
+            zone,
+            uses_tls,
+            ..Default::default()
         }));
         let ports = ports::of(&options.listen, router.options(), admin).map_err(Refused)?;
         let clients = router.close_unused(&mut kept, &ports);

@@ -39,7 +39,7 @@ How to write a scenario: docs/reference/scenarios.md";
 #[derive(Debug, Parser)]
 #[command(
     name = "loadtest",
-    version = service::internal::version(),
+    version = service::version(),
     about = "Measures the hit rate of a cache cluster while servers join and leave, and forecasts the cost of a change",
     after_help = EXAMPLES,
     disable_help_subcommand = true,
@@ -56,7 +56,7 @@ enum Command {
     #[command(flatten)]
     Operator(operator::Command),
     /// Make this router the coordinator
-    Promote(operator::internal::Promote),
+    Promote(operator::Promote),
 }
 
 fn command_line() -> clap::Command {
@@ -79,7 +79,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
     match Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Command::Operator(command) => operator::run(&command),
-        Command::Promote(args) => operator::internal::run_promote(&args),
+        Command::Promote(args) => operator::run_promote(&args),
     }
 }
 

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches as _, Subcommand};
-use service::internal::{USE_COMMAS, looks_like_server};
 use service::mistake::stray_word;
+use service::{USE_COMMAS, looks_like_server};
 
 use crate::cluster::process;
 use crate::{command, program};

@@ -72,10 +72,9 @@ mod parse;
 
 mod decoder;
 
-#[doc(hidden)]
-pub mod internal;
+pub mod stage;
+mod stored_number;
 
-#[doc(hidden)]
 #[expect(
     clippy::indexing_slicing,
     reason = "assertions of tests; a panic is how they fail"
@@ -92,6 +91,7 @@ pub use request::{
     StoreVerb, Touch, Verbosity,
 };
 pub use response::Response;
+pub use stored_number::stored_number;
 
 /// The client flags of a placeholder: an empty item that a router stores under a key while it copies or deletes the key.
 /// They include none of the bits that route handles use.
@@ -102,5 +102,4 @@ pub const CLAIM_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
 pub const REPLACED_EXPIRY_FLAG: u8 = b'x';
 
 /// The former name of [`RequestLimits`].
-#[doc(hidden)]
 pub type Limits = RequestLimits;

@@ -45,11 +45,3 @@ impl Default for RequestLimits {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_former_name_still_works() {
-        assert_eq!(crate::Limits::default(), crate::RequestLimits::default());
-    }
-}

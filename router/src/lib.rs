@@ -60,7 +60,6 @@ mod simulation;
 
 pub use args::{Advertise, Coordinator, FlushPolicy, GetErrors, Options, OwnZone, ProtectDatabase};
 pub use coordination::records::OnPartition;
-pub use invalidation::SyncPolicy;
 pub use servers::server::SetErrors;
 
 /// Re-exports the crate `refill`, which limits how many cache misses reach the database at once.

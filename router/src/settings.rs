@@ -10,8 +10,7 @@ use protocol::RequestLimits;
 use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
-use crate::args::Advertise;
-use crate::args::{CommandLine, FlushPolicy, Options, OwnServer, StateSource};
+use crate::args::{Advertise, CommandLine, FlushPolicy, Options, OwnServer, StateSource};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -20,8 +19,7 @@ use crate::upstream::connection;
 
 /// The most that the windows of all threads for one server hold. If the server stalls, every write in them is in doubt,
 /// and too many doubts would empty it.
-const WINDOWS_MAX_BYTES: usize =
-    invalidation::internal::LATE_KEYS_MAX / 4 * 3 * servers::internal::own_window::REQUEST_BYTES;
+const WINDOWS_MAX_BYTES: usize = invalidation::LATE_KEYS_MAX / 4 * 3 * servers::own_window::REQUEST_BYTES;
 
 /// Settings from the command line. They never change.
 #[derive(Debug)]
@@ -69,7 +67,7 @@ pub(crate) struct Settings {
     /// The option names and values that `get __mcrouter__.options` returns.
     pub options: Vec<(String, String)>,
     /// Set if the router is a part of `hearth serve`.
-    pub member: Option<tokio::sync::watch::Sender<control::internal::role::Presence>>,
+    pub member: Option<tokio::sync::watch::Sender<control::role::Presence>>,
     pub own_server: Option<Arc<dyn OwnServer>>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,

@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use admin_api::checks::Unready;
 use arc_swap::ArcSwap;
 use cluster::transition::{Phase, ResizeRecord};
-use control::internal::membership::Reach;
-use coordination::records::Delay;
-use coordination::records::internal::Causes;
+use control::membership::Reach;
+use coordination::records::{Causes, Delay};
 use coordination::status::Cluster;
 use discovery::Resolver;
 use invalidation::{Ledger, PendingStatus};
@@ -253,7 +252,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Waits for `period` at most. All tasks with that period wake together.
     pub(crate) async fn next_beat(&self, period: Duration) {
-        let due = servers::internal::next_beat(self.settings.started, period, clock::now());
+        let due = servers::next_beat(self.settings.started, period, clock::now());
         tokio::time::sleep_until(due.into()).await;
     }
 

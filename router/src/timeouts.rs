@@ -45,10 +45,7 @@ const _: () = {
     assert!(LONG_DEFAULT.as_micros() == SHORT_DEFAULT.saturating_mul(STALL_TIMEOUTS).as_micros());
     // A router in a network partition cannot announce a write in doubt. When it gives up on that, its client gets an
     // error, so the write must not arrive after the partition.
-    assert!(is_shorter(
-        RESEND_AFTER_TIMEOUT,
-        invalidation::internal::ANNOUNCE_MAX
-    ));
+    assert!(is_shorter(RESEND_AFTER_TIMEOUT, invalidation::ANNOUNCE_MAX));
     // A held write outlasts one that waits for its lease.
     assert!(is_shorter(LEASE_AFTER_TIMEOUT, HOLD_AFTER_TIMEOUT));
     // Each wait ends by its own limit, and not by the deadline of its task.

@@ -34,7 +34,7 @@ pub(super) fn status(node: &Node, miss_sentence: Option<&str>) -> Value {
     json!({
         "host": host,
         "port": port,
-        "version": service::internal::version(),
+        "version": service::version(),
         "uptime_seconds": node.uptime(),
         "is_stopping": node.is_draining(),
         "is_accepting": node.is_accepting(),

@@ -102,7 +102,7 @@ pub(super) fn resolve(what: &str, host: &str, port: u16) -> Result<Vec<SocketAdd
         return Err(bad(what, "the host is missing; expected HOST:PORT"));
     }
     let host = host.trim_matches(['[', ']']);
-    let mut found = service::internal::ask_system(host).unwrap_or_default();
+    let mut found = service::ask_system(host).unwrap_or_default();
     found.iter_mut().for_each(|address| address.set_port(port));
     if found.is_empty() {
         return Err(bad(

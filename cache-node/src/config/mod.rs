@@ -4,7 +4,6 @@
 pub(crate) mod container;
 mod flags;
 mod flash;
-mod former;
 mod listen;
 pub(crate) mod member;
 pub(crate) mod settings;
@@ -19,8 +18,6 @@ use crate::ttl::{Jitter, JitterMode};
 pub(crate) use flags::parse_with_additions;
 pub use flags::{Detach, Invocation, parse_args};
 pub use flash::FlashFile;
-#[expect(deprecated, reason = "keeps the former paths")]
-pub use former::{KeyFormat, parse_bytes, parse_duration};
 pub(crate) use settings::Additions;
 pub use settings::jitter_share;
 pub use tls::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};

@@ -31,8 +31,7 @@ mod announcer;
 mod check;
 mod default_admin;
 mod detach;
-#[doc(hidden)]
-pub mod internal;
+pub mod member;
 mod privileges;
 mod resources;
 
@@ -130,8 +129,6 @@ pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             ignored,
         }) => (*config, detach, ignored),
         Ok(Invocation::Print(text)) => return answer(&text),
-        #[expect(deprecated, reason = "the match must cover every variant")]
-        Ok(Invocation::Checked) => return answer("config ok\n"),
         Ok(Invocation::Check(config)) => {
             log::to_stderr(config.verbosity, config.log_format);
             resources::check_container(&config);

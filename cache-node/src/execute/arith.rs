@@ -1,7 +1,6 @@
 //! Increment and decrement of numeric values.
 
-use protocol::internal::stored_number;
-use protocol::{ArithVerb, Exptime};
+use protocol::{ArithVerb, Exptime, stored_number};
 
 use super::{Context, Found, Outcome, Status, assigned};
 use crate::store::{Change, Item, NewItem, Read};

@@ -1,6 +1,6 @@
 //! Deletes an item, marks it stale, or empties its value.
 
-use miss_reason::internal::Futile;
+use miss_reason::Futile;
 use protocol::Exptime;
 
 use super::{Context, Failure, Found, Outcome, Status, assigned};

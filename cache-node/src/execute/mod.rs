@@ -12,7 +12,7 @@ mod tiers;
 use std::cell::Cell;
 
 use bytes::BytesMut;
-use miss_reason::internal::Futile;
+use miss_reason::Futile;
 use protocol::{Expiry, Exptime, UnixSeconds};
 use rand::Rng;
 use rand::rngs::SmallRng;

@@ -1,6 +1,6 @@
 //! Storage commands: set, add, replace, cas, append and prepend.
 
-use miss_reason::internal::Futile;
+use miss_reason::Futile;
 use protocol::Exptime;
 use protocol::meta::SetMode;
 

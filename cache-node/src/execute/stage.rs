@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use protocol::internal::stage::LEASE_MIN;
 use protocol::meta::SetMode;
+use protocol::stage::LEASE_MIN;
 use protocol::{CLAIM_FLAGS, Exptime};
 
 use super::arith::{self, Arith, DIGITS_MAX};

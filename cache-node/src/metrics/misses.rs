@@ -1,7 +1,6 @@
 //! The misses by reason.
 
-use miss_reason::Reason;
-use miss_reason::internal::Tally;
+use miss_reason::{Reason, Tally};
 use service::{exposition::Exposition, metrics};
 
 use crate::miss_reasons::REASONS;

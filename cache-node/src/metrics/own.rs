@@ -145,7 +145,7 @@ fn process(page: &mut Exposition, s: &Sample<'_>) {
     let start = s.node.directory.as_ref().map(|directory| directory.restored);
     let restored = |outcome| start.is_some_and(|restored| restored.outcome == outcome);
     metrics! { page;
-        gauge "cache_node_build_info" by "version" = [(service::internal::version(), 1)], "Always 1. The label has the version of Hearth.";
+        gauge "cache_node_build_info" by "version" = [(service::version(), 1)], "Always 1. The label has the version of Hearth.";
         gauge "cache_node_threads" = s.node.config.threads, "Worker threads.";
         gauge "cache_node_uptime_seconds" = s.node.uptime(), "Seconds since the node started.";
         gauge "cache_node_draining" = u8::from(s.node.is_draining()), "1 while the node is stopping and finishes its replies.";

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gossip::{GossipConfig, Membership, Role, Standing};
-use protocol::internal::stage::LEASE_TTL;
+use protocol::stage::LEASE_TTL;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, timeout};

@@ -8,7 +8,7 @@
 
 use std::io::{self, Read as _, Write as _};
 
-use miss_reason::internal::{KeyHash, Note, PLACES, Tick};
+use miss_reason::{KeyHash, Note, PLACES, Tick};
 use protocol::UnixSeconds;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
@@ -87,7 +87,7 @@ impl PersistDir {
 
 #[cfg(test)]
 mod tests {
-    use miss_reason::internal::{KeyHash, State};
+    use miss_reason::{KeyHash, State};
 
     use super::{from_bytes, to_bytes};
 

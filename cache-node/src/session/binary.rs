@@ -4,7 +4,7 @@ use std::sync::Once;
 
 use bytes::BytesMut;
 use login::{Exchange, Verdict};
-use miss_reason::internal::Futile;
+use miss_reason::Futile;
 use protocol::binary::{Command, Operation, Request, Session, Status as Reply, Step, Store, Tag, encode};
 use protocol::meta::SetMode;
 use protocol::{Exptime, Key, RequestLimits};

@@ -44,7 +44,7 @@ pub(super) fn text(input: &[u8], missing: usize) -> Option<Detached> {
         Request::Store(store) if !matches!(store.verb, StoreVerb::Append | StoreVerb::Prepend) => {
             store.key.as_bytes().to_vec()
         }
-        Request::MetaSet(set) if is_whole(set.mode) && !protocol::internal::stage::is_step(&set) => {
+        Request::MetaSet(set) if is_whole(set.mode) && !protocol::stage::is_step(&set) => {
             set.key.decode(&mut KeyScratch::new()).as_bytes().to_vec()
         }
         _other => return None,

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use protocol::internal::stage::{LEASE_TTL, STAT_OVERDUE, STAT_STAGES};
+use protocol::stage::{LEASE_TTL, STAT_OVERDUE, STAT_STAGES};
 
 use super::lines::{Lines, fields};
 use crate::config::OTHER_FILES;
@@ -81,7 +81,7 @@ fn write(node: &Node, mut lines: Lines<'_>) {
         .line("contents_id", node.identity.id)
         .line("contents_generation", node.identity.generation)
         .line("contents_restored", u8::from(node.identity.is_restored))
-        .line("hearth_version", service::internal::version())
+        .line("hearth_version", service::version())
         .line("hearth_counters", node.router_counters.count())
         .line("hearth_sample_level", node.miss_reasons.sample.level())
         .line("hearth_ghost_hits", store.ghost_hits)

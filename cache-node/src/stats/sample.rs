@@ -8,7 +8,7 @@
 //! ```
 
 use bytes::BytesMut;
-use miss_reason::internal::{KeyHash, Tick};
+use miss_reason::{KeyHash, Tick};
 
 use super::lines::Lines;
 use crate::node::Node;

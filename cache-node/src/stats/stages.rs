@@ -2,7 +2,7 @@
 //! percent-encoded.
 
 use bytes::BytesMut;
-use protocol::internal::stage::LEASE_TTL;
+use protocol::stage::LEASE_TTL;
 
 use crate::node::Node;
 use crate::watch::percent_encode;

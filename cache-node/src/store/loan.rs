@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use mapped::internal::Gather;
+use mapped::Gather;
 use parking_lot::RwLockReadGuard;
 
 use super::shard::{LentValue, STEP_BYTES};

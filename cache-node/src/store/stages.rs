@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::internal::stage::LEASE_TTL;
+use protocol::stage::LEASE_TTL;
 
 use super::Store;
 use super::api::{Change, Lookup, Read, Seconds, Updated};

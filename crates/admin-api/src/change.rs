@@ -11,7 +11,6 @@ use crate::topology::Server;
 /// `GET /change`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Change {
     pub phase: Phase,
     /// The pools whose servers are changing.
@@ -48,7 +47,6 @@ pub struct Change {
 /// weights differ.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Unwritten {
     /// Servers as `NAME=HOST:PORT`.
     pub add: Vec<String>,
@@ -60,7 +58,6 @@ pub struct Unwritten {
 /// The phase of the least advanced pool.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Phase {
     Steady,
     /// The routers prepare a change.
@@ -76,7 +73,6 @@ pub enum Phase {
 /// The servers of a pool before and after its change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Move {
     pub old: Vec<Server>,
     pub new: Vec<Server>,
@@ -87,7 +83,6 @@ pub struct Move {
 /// The progress of a change whose items move when clients read them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct OnDemand {
     /// The old servers that do not list their keys.
     pub servers: Vec<String>,
@@ -100,7 +95,6 @@ pub struct OnDemand {
 /// What a change has left behind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CutShort {
     /// An upper bound. `None` if the router that copied does not answer, or has restarted.
     pub items_left: Option<u64>,
@@ -109,7 +103,6 @@ pub struct CutShort {
 /// Why a change waits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Delay {
     pub code: Obstacle,
     /// The reason, and advice for users of the admin API.
@@ -122,7 +115,6 @@ pub struct Delay {
 /// What a change waits for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Obstacle {
     /// Another router does not have the new configuration.
     ConfigurationDiffers,
@@ -150,7 +142,6 @@ pub enum Obstacle {
 /// The routers that share a coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Cluster {
     pub name: String,
     pub routers: Vec<String>,
@@ -196,7 +187,6 @@ impl Cluster {
 /// Why a router does not follow its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Trouble {
     /// Its configuration does not fit the cluster's records.
     Configuration,
@@ -208,7 +198,6 @@ pub enum Trouble {
 /// How many replicas a pool should have of each key, and how many it has.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Copies {
     pub wanted: usize,
     pub full: usize,

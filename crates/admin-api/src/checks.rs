@@ -10,7 +10,6 @@ use crate::pending::Invalidations;
 /// `GET /cluster/checks`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Overview {
     pub pools: Vec<Pool>,
     /// The router that was asked comes first.
@@ -22,7 +21,6 @@ pub struct Overview {
 /// A pool, and the servers that leave it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Pool {
     pub name: String,
     pub copies: usize,
@@ -34,7 +32,6 @@ pub struct Pool {
 /// A server, with what it has answered just now.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Server {
     pub name: String,
     pub address: String,
@@ -73,7 +70,6 @@ pub struct Server {
 /// Why a server gets no more memory. The names are those of `hearth_memory_shortage` in its `stats`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Shortage {
     /// The file system of its `--persist` directory is full.
     NoSpace,
@@ -84,7 +80,6 @@ pub enum Shortage {
 /// A router of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Router {
     pub name: String,
     pub contact: Contact,
@@ -98,7 +93,6 @@ pub struct Router {
 /// Whether a router could be asked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Contact {
     Answers,
     /// It has no admin address that the asking router reaches.
@@ -113,7 +107,6 @@ pub enum Contact {
 /// `GET /checks`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// The version of Hearth.
     pub version: Option<String>,
@@ -165,7 +158,6 @@ pub struct Report {
 /// How far another region is behind a router.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Region {
     /// The pool of its routers.
     pub pool: String,
@@ -185,7 +177,6 @@ pub struct Region {
 /// A server whose host name points to a machine that the router does not use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MovedName {
     pub server: String,
     pub address: String,
@@ -198,7 +189,6 @@ pub struct MovedName {
 /// Why a router should get no new clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Unready {
     Draining,
     ServersUnknown,
@@ -237,7 +227,6 @@ impl Unready {
 /// Why a router sends no requests to a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Unused {
     Drained,
     Ejected,
@@ -251,7 +240,6 @@ pub enum Unused {
 /// A name in DNS or another source of servers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Name {
     pub name: String,
     pub last_error: Option<String>,
@@ -262,7 +250,6 @@ pub struct Name {
 /// `GET /changes`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Database {
     pub rules_error: Option<String>,
     pub rule_problems: Vec<String>,
@@ -274,7 +261,6 @@ pub struct Database {
 /// How far the router has read the database's log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Log {
     /// `reader`, `standby`, `connecting` or `disconnected`
     pub role: String,

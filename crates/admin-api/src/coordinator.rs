@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /coordinator`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Role {
     /// The id, the name and the admin address of the router that answers.
     pub router: String,
@@ -25,7 +24,6 @@ pub struct Role {
 /// The router that has the role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Coordinator {
     /// The id that the cluster got when it was founded.
     pub cluster_id: String,
@@ -40,7 +38,6 @@ pub struct Coordinator {
 /// `POST /coordinator/promote`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Promotion {
     pub how: How,
     /// The name of the router that is promoted.
@@ -59,7 +56,6 @@ pub struct Promotion {
 /// How a router becomes the coordinator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum How {
     /// It is the coordinator already.
     Unchanged,

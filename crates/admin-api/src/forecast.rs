@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /cluster/forecast`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Forecast {
     pub pools: Vec<Pool>,
 }
@@ -13,7 +12,6 @@ pub struct Forecast {
 /// The figures of one pool. Reads are those of the clients of all routers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Pool {
     pub name: String,
     /// Each as `NAME=HOST:PORT`.
@@ -67,7 +65,6 @@ impl Pool {
 /// The hit rate after a change, once the cache has settled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Row {
     pub change: Change,
     pub hit_rate: f64,
@@ -78,7 +75,6 @@ pub struct Row {
 /// How a layout differs from the present one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Change {
     Now,
     /// The first minutes without one machine.
@@ -96,7 +92,6 @@ pub enum Change {
 
 /// The machines of a pool, the multiple of their present memory, and the replication factor.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Layout {
     pub machines: usize,
     pub memory: f64,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `POST /keys/inspect`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Inspection {
     pub key: String,
     pub copies: Vec<Place>,
@@ -14,7 +13,6 @@ pub struct Inspection {
 /// A server that may hold the key.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Place {
     pub server: String,
     pub address: String,
@@ -29,7 +27,6 @@ pub struct Place {
 /// What a server holds under the key.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Item {
     pub bytes: u64,
     pub flags: u32,
@@ -43,7 +40,6 @@ pub struct Item {
 /// `POST /keys/delete`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Deletion {
     pub prefix: String,
     pub patterns: Vec<String>,
@@ -60,7 +56,6 @@ pub struct Deletion {
 /// The keys with the prefix among the first ones that a server lists.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Counted {
     pub name: String,
     pub examined: u64,
@@ -76,7 +71,6 @@ pub struct Counted {
 /// `GET /cluster`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Cluster {
     pub routers: Vec<Router>,
     /// The routers that use the same servers without a coordinator.
@@ -91,7 +85,6 @@ pub struct Cluster {
 /// A router of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Router {
     /// Why its figures are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,7 +96,6 @@ pub struct Router {
 /// What clients have requested in the last minute.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Traffic {
     pub requests_per_second: f64,
     /// The most requested comes first.
@@ -116,7 +108,6 @@ pub struct Traffic {
 /// The traffic of one key or prefix, estimated from samples.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Share {
     /// Empty for all other keys.
     pub name: String,

@@ -24,23 +24,6 @@ pub mod checks;
 /// The fields of an answer that `hearth` does not read.
 pub type More = serde_json::Map<String, serde_json::Value>;
 
-/// Builds an answer like a struct literal, which other crates cannot write for these types.
-///
-/// ```
-/// let server = admin_api::build!(admin_api::topology::Server { name: "a".to_owned() });
-/// assert_eq!(server.address, "");
-/// ```
-#[macro_export]
-macro_rules! build {
-    ($type:path { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
-        let mut built = <$type>::default();
-        $(built.$field = $crate::build!(@value $field $($value)?);)*
-        built
-    }};
-    (@value $field:ident) => { $field };
-    (@value $field:ident $value:expr) => { $value };
-}
-
 /// Builds [`More`] from the content of a JSON object.
 #[macro_export]
 macro_rules! more {

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /member`. Only the admin port of `hearth serve` has this path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Member {
     /// Identifies its state directory. A clone has the id of its original until it notices that.
     pub id: String,
@@ -32,7 +31,6 @@ pub struct Member {
 /// Whether a member has a cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Stage {
     /// It runs without `--join`, as a cluster of one machine.
     Alone,
@@ -47,7 +45,6 @@ pub enum Stage {
 /// The server that a member runs. It need not be in the pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Server {
     /// The name under which the pool has or had it. It stays when the machine is renamed.
     pub name: String,
@@ -68,7 +65,6 @@ impl Server {
 /// What keeps a member from taking its place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Problem {
     pub code: Code,
     /// A fragment that names the cause.
@@ -80,7 +76,6 @@ pub struct Problem {
 /// The kinds of a member's problems.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Code {
     NoCluster,
     MachineSilent,
@@ -155,7 +150,6 @@ impl Problem {
 /// The answer to `POST /member/init`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Founded {
     /// The names of the servers that the new cluster has, or that are about to join it.
     pub servers: Vec<String>,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /misses` for one router, and `GET /cluster/misses` for all. The figures are up to two seconds old.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Misses {
     /// The time at the router that answers, in Unix seconds. Events are dated by the same clock.
     pub now_unix: u64,
@@ -33,7 +32,6 @@ pub struct Misses {
 /// Something that has happened to the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Event {
     /// When the router noticed the event, in Unix seconds.
     pub at: u64,
@@ -65,7 +63,6 @@ impl Event {
 /// What an event has hit. With none of this, it is the whole cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct About {
     /// The names of the servers of an outage, a restart or a flush, in order.
     pub servers: Vec<String>,
@@ -80,7 +77,6 @@ pub struct About {
 /// What an event has cost so far.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Price {
     pub kind: EventKind,
     /// The misses that would have been hits without the event.
@@ -96,7 +92,6 @@ pub struct Price {
 /// The ways in which an event can remove items, or hide them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum EventKind {
     /// A server does not answer, or an operator has drained it.
     Outage,

@@ -14,7 +14,6 @@ const FAILED_MIN: u64 = 10;
 /// The counts of one router, or their sum.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Recent {
     pub requests: u64,
     /// The requests that no server has answered, by the name of the error.
@@ -30,7 +29,6 @@ pub struct Recent {
 /// The counts for one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AtServer {
     pub requests: u64,
     pub replies: u64,
@@ -48,7 +46,6 @@ pub struct AtServer {
 
 /// A problem that clients feel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     pub code: &'static str,
     pub title: String,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /invalidations`
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Invalidations {
     pub durable: bool,
     pub write_error: Option<String>,
@@ -17,7 +16,6 @@ pub struct Invalidations {
 /// The pending deletes of one server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Pending {
     pub server: String,
     pub pending: u64,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `POST /servers/add`, `remove` or `replace` with `dry_run`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Preview {
     pub pools: Vec<Pool>,
     pub notes: Vec<String>,
@@ -15,7 +14,6 @@ pub struct Preview {
 /// A pool that the change edits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Pool {
     pub name: String,
     pub copies: usize,
@@ -31,7 +29,6 @@ pub struct Pool {
 /// A server of the pool before or after the change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Server {
     pub name: String,
     pub address: String,
@@ -61,7 +58,6 @@ pub struct Server {
 /// Why a change cannot copy all items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Lack {
     /// The server gives keys away, and does not list them. Only keys in use move.
     KeyList,
@@ -80,7 +76,6 @@ pub enum Lack {
 /// What the change does with a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     Joins,
     Leaves,

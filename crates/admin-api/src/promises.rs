@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// One reason why a promise does not hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Unkept {
     /// `fresh` or `warm`
     pub promise: String,

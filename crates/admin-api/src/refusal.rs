@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The body of every answer whose status is 400 or above.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Refusal {
     pub error: String,
     pub code: Code,
@@ -14,7 +13,6 @@ pub struct Refusal {
 /// What the caller can do next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Code {
     /// The request must be corrected.
     Invalid,

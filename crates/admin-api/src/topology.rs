@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// `GET /topology`, and the answer to an edit of the servers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Topology {
     pub pools: Vec<Pool>,
     pub notes: Vec<String>,
@@ -16,7 +15,6 @@ pub struct Topology {
 /// A pool of the configuration in use.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Pool {
     pub name: String,
     pub copies: usize,
@@ -28,7 +26,6 @@ pub struct Pool {
 /// A server of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Server {
     pub name: String,
     pub address: String,

@@ -17,7 +17,6 @@ use std::path::Path;
 
 /// How durable a file write must be: whether it survives a crash of the process or a power loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Survives {
     /// The write survives a process crash, and does not wait for the disk. After a power loss, the file may be
     /// old or empty.

@@ -20,7 +20,6 @@ const WRAPPERS_MAX: usize = 4;
 
 /// Why a request body cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DebeziumError {
     /// The body is not valid JSON.
     #[error("the request is no valid JSON: {0}")]

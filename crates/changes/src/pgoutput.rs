@@ -14,7 +14,6 @@ const VALUE_MAX_BYTES: usize = 1024;
 
 /// One message of `pgoutput`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Message {
     /// A transaction begins.
     Begin {

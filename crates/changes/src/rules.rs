@@ -70,7 +70,6 @@ enum OneOrMany {
 
 /// Why a rules file is not valid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RulesError {
     /// The rules file cannot be read.
     #[error(transparent)]
@@ -162,7 +161,6 @@ pub struct Rules {
 
 /// Why a rule cannot delete some of its keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
-#[non_exhaustive]
 pub enum ColumnProblem {
     /// The table has no column of the name that the rule uses.
     #[error("table {table} has no column {column:?}; {advice}")]

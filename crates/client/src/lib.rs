@@ -14,13 +14,8 @@ mod pipeline;
 mod connection;
 
 pub use connection::{Connection, Reply};
+pub use pipeline::split::{FirstValues, split_reply};
 pub use pipeline::{Entry, ParsedReply, Pipeline, Tag, ValueAt};
 pub use placeholder::{PLACEHOLDER_FLAGS, without_placeholders};
 pub use reply::{ReplyFormat, ReplyKind};
 pub use version::Version;
-
-/// Items that only cross the crates of Hearth. They promise nothing.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::pipeline::split::{FirstValues, split_reply};
-}

@@ -37,7 +37,6 @@ pub const FORMAT_OF_SEVERAL: u32 = 2;
 /// have died.
 pub const CLAIM_TTL: Duration = Duration::from_secs(5);
 /// The former name of [`CLAIM_TTL`].
-#[doc(hidden)]
 pub const LEASE: Duration = CLAIM_TTL;
 /// The time limit for confirming the `fence` phase. After it the change is rolled back, because writes to
 /// moving keys wait during `fence`.
@@ -160,7 +159,6 @@ pub struct ResizeRecord {
 }
 
 /// The former name of [`ResizeRecord`].
-#[doc(hidden)]
 pub type Ring = ResizeRecord;
 
 /// The inputs for deciding whether a resize phase is finished.
@@ -276,13 +274,11 @@ impl ResizeRecord {
     }
 
     /// Notes that an old server does not list its keys, so that the reads of clients must move them.
-    #[doc(hidden)]
     pub fn copy_on_demand(&mut self) {
         self.cause.push_str(ON_DEMAND);
     }
 
     /// Whether the change [copies on demand](Self::copy_on_demand) now.
-    #[doc(hidden)]
     pub fn copies_on_demand(&self) -> bool {
         self.phase == Phase::Pull && self.cause.ends_with(ON_DEMAND)
     }

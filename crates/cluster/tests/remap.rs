@@ -14,6 +14,10 @@ use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 const KEYS: u32 = 200_000;
 const NAME_SETS: u32 = 20;
 
+fn owner_name<'p>(placement: &'p Placement, key: &[u8]) -> &'p str {
+    &placement.names()[placement.owner(key)]
+}
+
 fn topology(hash: &str, names: impl IntoIterator<Item = String>) -> Topology {
     Topology::new(hash.parse().unwrap(), names.into_iter().map(Server::new))
 }
@@ -326,8 +330,8 @@ proptest! {
         let gone = after.servers.remove(place).name;
         let (old, new) = (Placement::new(&before).unwrap(), Placement::new(&after).unwrap());
         for key in &keys {
-            let owner = old.owner_name(key);
-            prop_assert_eq!(owner == gone, new.owner_name(key) != owner);
+            let owner = owner_name(&old, key);
+            prop_assert_eq!(owner == gone, owner_name(&new, key) != owner);
         }
     }
 
@@ -353,7 +357,7 @@ proptest! {
         let reversed = Topology::new(hash, names.iter().rev().map(Server::new));
         let (listed, reversed) = (Placement::new(&listed).unwrap(), Placement::new(&reversed).unwrap());
         for key in &keys {
-            prop_assert_eq!(listed.owner_name(key), reversed.owner_name(key));
+            prop_assert_eq!(owner_name(&listed, key), owner_name(&reversed, key));
         }
     }
 

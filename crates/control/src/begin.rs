@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
-use coordination::records::internal::Cause;
-use coordination::records::internal::SCATTERED;
-use coordination::records::{DesiredState, PoolRecord, Seen};
+use coordination::records::{Cause, DesiredState, PoolRecord, SCATTERED, Seen};
 
 use crate::change::{FENCES_MAX, differs, has_copies};
 use crate::decision::{Cleaning, Items, Outcome};

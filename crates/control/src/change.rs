@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server, addresses};
-use coordination::records::internal::Cause;
-use coordination::records::internal::SCATTERED;
-use coordination::records::{DesiredState, PoolRecord, Seen};
+use coordination::records::{Cause, DesiredState, PoolRecord, SCATTERED, Seen};
 
 use crate::decision::{Job, Outcome};
 use crate::replicas::{self, Copies};

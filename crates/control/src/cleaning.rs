@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use cluster::transition::ResizeRecord;
-use coordination::records::PoolRecord;
-use coordination::records::internal::Cause;
+use coordination::records::{Cause, PoolRecord};
 
 use crate::decision::{Cleaning, Items, Job, Outcome};
 use crate::round::Round;

@@ -11,7 +11,6 @@ pub enum Mode {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Deployment {
     /// The records are in another process. It can be unreachable, return from a backup, and hold other clusters.
     /// Otherwise the router creates its records itself, always has the newest ones, and keeps them in its state file.

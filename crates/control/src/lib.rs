@@ -21,9 +21,9 @@
 
 mod decision;
 mod deployment;
-mod role;
+pub mod role;
 
-mod membership;
+pub mod membership;
 mod observed;
 
 mod predecessors;
@@ -51,35 +51,10 @@ mod tests;
 
 pub use change::differs;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
-pub use deployment::Mode;
-pub use member::{LEAVE_MAX, next, next_with_machines};
-#[doc(hidden)]
-pub use observed::Settings as Terms;
-pub use observed::{Expected, Move, Observed, Offer, Pool, Settings};
+pub use deployment::{Deployment, Mode};
+pub use desired_state::{LEAVE, MEMBER};
+pub use member::{LEAVE_MAX, decide, next, next_with_machines};
+pub use observed::{Announced, Expected, Move, Observed, Offer, Pool, Settings as Terms, Settings};
+pub use predecessors::{Findings, Predecessors, deposed};
 pub use replicas::Copies;
 pub use round::Timers;
-
-/// Items that only cross the crates of Hearth. They promise nothing.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::deployment::Deployment;
-    pub use crate::desired_state::{LEAVE, MEMBER};
-    pub use crate::member::decide;
-    pub use crate::observed::Announced;
-    pub use crate::predecessors::{Findings, Predecessors, deposed};
-
-    /// The decisions of a member of `hearth serve`.
-    pub mod membership {
-        pub use crate::membership::*;
-    }
-
-    /// The rules by which the coordinator's role moves between routers.
-    pub mod role {
-        pub use crate::role::*;
-    }
-
-    /// Whether the router has saved records, and is still checking that it may serve by them.
-    pub const fn is_checking(serving: &crate::serving::Serving) -> bool {
-        serving.is_checking()
-    }
-}

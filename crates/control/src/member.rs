@@ -9,8 +9,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cluster::transition::Phase;
-use coordination::records::internal::{Cause, Causes, RouterState, Standing, Wait};
-use coordination::records::{OnPartition, PROTOCOL, PoolRecord, Router, Seen, View};
+use coordination::records::{
+    Cause, Causes, OnPartition, PROTOCOL, PoolRecord, Router, RouterState, Seen, Standing, View, Wait,
+};
 use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};

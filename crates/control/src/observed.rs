@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use cluster::Spread;
 use cluster::transition::{ResizeRecord, Server};
-use coordination::records::internal::Standing;
 use coordination::records::{
-    Addresses, DesiredState, OnPartition, PoolRecord, REPLICATED, Routes, fingerprint,
+    Addresses, DesiredState, OnPartition, PoolRecord, REPLICATED, Routes, Standing, fingerprint,
 };
 use coordination::store::{Revision, SessionId};
 
@@ -173,7 +172,6 @@ pub struct Observed {
 }
 
 impl Observed {
-    #[doc(hidden)]
     pub const fn standing(&self) -> Standing {
         match (self.heard, self.is_astray, self.is_suspicious) {
             (0, ..) => Standing::Joining,
@@ -183,7 +181,6 @@ impl Observed {
         }
     }
 
-    #[doc(hidden)]
     pub const fn is_joining(&self) -> bool {
         matches!(self.standing(), Standing::Joining)
     }

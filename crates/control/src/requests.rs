@@ -21,7 +21,6 @@ use crate::observed::Observed;
 pub const ABORT: &str = "POST /change/abort";
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Request {
     /// Replaces the queued list of a pool.
     List(String, Box<DesiredState>),
@@ -32,7 +31,6 @@ pub enum Request {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal {
     NoChange,
     AlmostComplete,
@@ -62,7 +60,6 @@ pub fn is_in_force(desired: &DesiredState, record: &PoolRecord) -> bool {
     !differs(desired, record) && desired.spread_after(record) == record.spread
 }
 
-#[doc(hidden)]
 pub use open_request as open_want;
 
 /// The latest requested list of a pool, if that request is still open.

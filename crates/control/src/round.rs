@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordination::records::internal::{Cause, Causes};
-use coordination::records::{Delay, Router, View};
+use coordination::records::{Cause, Causes, Delay, Router, View};
 use coordination::store::{Revision, Swap};
 use serde::Serialize;
 
@@ -25,7 +24,6 @@ impl Timers {
 
     /// Notes for the next call of [`next`](crate::next) that the server `source` has no key list. Its copy job then
     /// runs until the gets of clients have moved the keys in use.
-    #[doc(hidden)]
     pub fn copy_on_demand(&mut self, pool: &str, source: &str, now: Instant) {
         self.0.insert(format!("on demand/{pool}/{source}"), now);
     }

@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use cluster::transition::{FENCE_MAX, addresses};
-use coordination::records::internal::{Cause, Standing};
-use coordination::records::{PoolRecord, REPLICATED, Router, Routes, Switch};
+use coordination::records::{Cause, PoolRecord, REPLICATED, Router, Routes, Standing, Switch};
 use coordination::store::SESSION_TTL;
 
 use crate::decision::{Action, Cleaning, Items, Outcome};

@@ -31,7 +31,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(2500);
 
 /// What the workers do with the requests of clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Gate {
     Open,
     OpenUntil(Instant),
@@ -55,7 +54,6 @@ enum State {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     StoreAnswered,
     StoreFailed,
@@ -71,7 +69,6 @@ pub enum Event {
 
 /// What a router knows of the others, mostly from their items on the cache servers.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Others {
     /// Whether the servers were asked since the coordinator went away.
@@ -254,7 +251,8 @@ impl Serving {
         }
     }
 
-    pub(crate) const fn is_checking(&self) -> bool {
+    /// Whether the router has saved records, and is still checking that it may serve by them.
+    pub const fn is_checking(&self) -> bool {
         matches!(self.state, State::Checking(None))
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::transition::{AlarmingLoss, Server, addresses};
 
-use coordination::records::internal::Cause;
+use coordination::records::Cause;
 
 use crate::decision::{Job, Outcome};
 use crate::observed::Move;

@@ -1,7 +1,7 @@
 //! What a pool's record says about each server that holds copies.
 
 use serde::{Deserialize, Serialize};
-use servers::internal::{Process, ServerStats, is_same_start};
+use servers::{Process, ServerStats, is_same_start};
 
 /// Identifies a server's process and flush count, as read from its `stats`. If this value changes, the server
 /// has lost items.
@@ -39,7 +39,6 @@ impl Run {
     }
 }
 
-#[doc(hidden)]
 impl From<&ServerStats> for Run {
     fn from(stats: &ServerStats) -> Self {
         Self::new(&stats.process, stats.flushes)

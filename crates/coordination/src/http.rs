@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use servers::clock;
-use servers::internal::host_name;
 use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
+use servers::{clock, host_name};
 pub use service::http::Answer;
 use service::http::{Connection, Request, Response};
 use tokio::runtime::{self, Handle};

@@ -36,15 +36,11 @@ pub mod reading;
 pub mod link;
 pub mod status;
 
-/// Items that only cross the crates of Hearth. They promise nothing.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::link::lined::{LinedReport, run_link};
-    pub use crate::own::moving::{TableFile, close};
-    pub use crate::own::served::by_term::{StoreOfTerm, routes_by_term};
-    pub use crate::peer::of_term::peer_of_term;
-    pub use crate::term::{LINE, Origin, Term, line_of};
-}
+pub use link::lined::{LinedReport, run_link};
+pub use own::moving::{TableFile, close};
+pub use own::served::by_term::{StoreOfTerm, routes_by_term};
+pub use peer::of_term::peer_of_term;
+pub use term::{LINE, Origin, Term, line_of};
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use servers::internal::host_name;
+use servers::host_name;
 use tokio::time::{sleep, timeout};
 
 use super::log::LogStatus;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::url::{DatabaseUrl, Host};
-use servers::internal::host_name;
+use servers::host_name;
 use servers::plain::keep_alive;
 use servers::stream::Stream;
 use servers::tls::{ServerTls, Tls, Verification};

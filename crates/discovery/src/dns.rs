@@ -15,8 +15,7 @@ use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData};
 use hickory_resolver::system_conf::read_system_conf;
-use servers::clock;
-use servers::internal::host_name;
+use servers::{clock, host_name};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

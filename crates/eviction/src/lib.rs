@@ -11,13 +11,7 @@
 
 mod policy;
 
-pub use policy::{Candidate, Exit, GHOST_AGES, Ghost, Policy};
-
-/// Items for Hearth's own programs. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::policy::may_stay_unread;
-}
+pub use policy::{Candidate, Exit, GHOST_AGES, Ghost, Policy, may_stay_unread};
 
 /// The S3-FIFO eviction queue that an item is in. Both queues are first in, first out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,11 +30,9 @@ pub use roster::{GossipPeer, Standing};
 pub use shell::{GossipConfig, Membership, join};
 
 /// The former name of [`GossipPeer`].
-#[doc(hidden)]
 pub type Member = GossipPeer;
 
 /// The former name of [`GossipConfig`].
-#[doc(hidden)]
 pub type Terms = GossipConfig;
 
 #[cfg(test)]

@@ -24,35 +24,14 @@ mod cluster;
 
 mod file;
 
-/// Items that only Hearth's own crates use. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cluster::{ClusterHistory, LastStep};
-    pub use crate::file::{load_cluster, save_cluster};
-    pub use crate::machines::Machines;
-    use crate::{History, Point, Subject};
-
-    /// Like [`History::record`], for one machine of several. Each alert ends with `suffix`.
-    pub fn record_with_suffix(
-        history: &mut History,
-        now: u64,
-        points: impl IntoIterator<Item = (Subject, Point)>,
-        suffix: &str,
-    ) {
-        for index in history.put(now, points) {
-            for (tone, text) in crate::alerts::beginning(&history.series[index], &history.last) {
-                history.mark(now, tone, text + suffix);
-            }
-        }
-    }
-}
-
 use std::collections::VecDeque;
 
 use miss_reason::ByReason;
 
-pub use file::{load, save};
+pub use cluster::{ClusterHistory, LastStep};
+pub use file::{load, load_cluster, save, save_cluster};
 pub use image::Damaged;
+pub use machines::Machines;
 pub use marks::{Cost, Mark, MarkId, Tone};
 pub use point::{Counted, Measure, Point};
 pub use series::{Kind, Subject};
@@ -91,7 +70,21 @@ impl History {
     /// Records each subject's metrics since the last call, and adds an event for each alert that starts now.
     /// If there are too many subjects, the first ones are kept.
     pub fn record(&mut self, now: u64, points: impl IntoIterator<Item = (Subject, Point)>) {
-        internal::record_with_suffix(self, now, points, "");
+        self.record_with_suffix(now, points, "");
+    }
+
+    /// Like [`Self::record`], for one machine of several. Each alert ends with `suffix`.
+    pub fn record_with_suffix(
+        &mut self,
+        now: u64,
+        points: impl IntoIterator<Item = (Subject, Point)>,
+        suffix: &str,
+    ) {
+        for index in self.put(now, points) {
+            for (tone, text) in alerts::beginning(&self.series[index], &self.last) {
+                self.mark(now, tone, text + suffix);
+            }
+        }
     }
 
     /// Returns the places of the series that have got a point.

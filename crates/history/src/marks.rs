@@ -51,7 +51,6 @@ const KIND_LEN_MAX: usize = 24;
 
 /// What an event has cost so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cost {
     kind: String,
     /// The misses that would have been hits without the event.

@@ -1,7 +1,6 @@
 //! The JSON view of a time range, for the status pages and `GET /history`.
 
-use miss_reason::Reason;
-use miss_reason::internal::clause;
+use miss_reason::{Reason, clause};
 use serde::{Deserialize, Serialize};
 
 use crate::History;

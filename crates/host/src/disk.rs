@@ -22,7 +22,6 @@ pub fn takes_no_writes(error: &io::Error) -> bool {
 }
 
 /// A file that only takes room. If the disk is full, it gives some up for a write in its directory or below.
-#[doc(hidden)]
 pub const RESERVE: &str = "hearth.reserve";
 
 /// Runs `write` once more if the disk is full and there is a [`RESERVE`]. That shrinks only by about the `bytes` that are

@@ -15,7 +15,6 @@ pub trait Files: Send + Sync {
     /// Replaces or creates a file in one step.
     fn replace(&self, path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()>;
     /// Like [`Self::replace`], for a file that may be lost. It is not synced, and takes no reserve of a full disk.
-    #[doc(hidden)]
     fn replace_if_room(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         self.replace(path, bytes, Survives::ProcessCrash)
     }

@@ -7,6 +7,7 @@
 //! assert!(host::clock::now() >= start);
 //! ```
 
+mod boot;
 mod files;
 
 #[cfg(feature = "simulation")]
@@ -14,11 +15,10 @@ pub mod simulation;
 
 pub mod clock;
 pub mod disk;
-#[doc(hidden)]
-pub mod internal;
 pub mod random;
 mod rules;
 
+pub use boot::boot_id;
 pub use rules::{Rule, checks_invariants, without};
 
 /// Spawns an async task on this thread. In a simulation, tasks run in a repeatable order: see [`ordered`].

@@ -2,7 +2,6 @@
 
 /// A rule that keeps one of Hearth's promises. [`without`] marks the code of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rule {
     ContentsAreChecked,
     ServeOnlyByTheRecord,

@@ -12,34 +12,36 @@ use crate::notices::statement::{ConnectionName, LateWrites, Report, Text};
 use crate::pending::contents::Kind;
 use crate::pending::unanswered::{LATE_MAX, Link, Unanswered};
 
-/// Whether the other routers would learn at once of a pending delete of `key`. A write that can choose should not wait
-/// for room in a full notice.
-pub fn has_room_for(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
-    let state = ledger.state.lock();
-    (state.find(&server.address))
-        .is_none_or(|account| !account.outgoing.is_long() || account.backlog.has(key))
-}
+impl Ledger {
+    /// Whether the other routers would learn at once of a pending delete of `key`. A write that can choose should not wait
+    /// for room in a full notice.
+    pub fn has_room_for(&self, server: &Server, key: &[u8]) -> bool {
+        let state = self.state.lock();
+        (state.find(&server.address))
+            .is_none_or(|account| !account.outgoing.is_long() || account.backlog.has(key))
+    }
 
-/// Whether some router has a pending delete of this very key.
-pub fn has_pending_delete(ledger: &Ledger, server: &Server, key: &[u8]) -> bool {
-    let state = ledger.state.lock();
-    state.find(&server.address).is_some_and(|account| {
-        account.backlog.has(key) || account.foreign.values().any(|foreign| foreign.deletes(key))
-    })
-}
+    /// Whether some router has a pending delete of this very key.
+    pub fn has_pending_delete(&self, server: &Server, key: &[u8]) -> bool {
+        let state = self.state.lock();
+        state.find(&server.address).is_some_and(|account| {
+            account.backlog.has(key) || account.foreign.values().any(|foreign| foreign.deletes(key))
+        })
+    }
 
-/// Up to `most` of this router's pending deletes of single keys that the other routers have never learned of, each
-/// with the address of its server.
-pub fn unannounced_keys(ledger: &Ledger, most: usize) -> Vec<(Vec<u8>, String)> {
-    let state = ledger.state.lock();
-    let all = state.accounts.iter().flat_map(|account| {
-        let keys = account.backlog.iter().filter(|(sequence, key)| {
-            !key.is_empty()
-                && (!account.outgoing.was_known(*sequence) || host::without(host::Rule::KnownDeletesStay))
+    /// Up to `most` of this router's pending deletes of single keys that the other routers have never learned of, each
+    /// with the address of its server.
+    pub fn unannounced_keys(&self, most: usize) -> Vec<(Vec<u8>, String)> {
+        let state = self.state.lock();
+        let all = state.accounts.iter().flat_map(|account| {
+            let keys = account.backlog.iter().filter(|(sequence, key)| {
+                !key.is_empty()
+                    && (!account.outgoing.was_known(*sequence) || host::without(host::Rule::KnownDeletesStay))
+            });
+            keys.map(|(_, key)| (key.to_vec(), account.name.clone()))
         });
-        keys.map(|(_, key)| (key.to_vec(), account.name.clone()))
-    });
-    all.take(most).collect()
+        all.take(most).collect()
+    }
 }
 
 /// A write that replaces the whole item of a key with a pending delete. It does the work of that delete.

@@ -19,7 +19,7 @@ use servers::clock;
 use crate::ledger::Ledger;
 use crate::notices::statement::Text;
 use crate::pending::ack::Ack;
-use crate::pending::gate::{ServerBacklog, may_need_refill};
+use crate::pending::gate::ServerBacklog;
 
 /// A hold, until this is dropped.
 #[derive(Debug)]
@@ -85,41 +85,43 @@ impl Drop for KeyHold {
 
 /// Whether nothing has blocked any read of the server for longer than a write lasts. It takes no lock.
 fn is_calm(server: &ServerBacklog) -> bool {
-    !server.is_behind.load(Ordering::Acquire) && !may_need_refill(server)
+    !server.is_behind.load(Ordering::Acquire) && !server.may_need_refill()
 }
 
-/// Whether `key` is readable at the server, and no other router has blocked it since this time in [`clock::micros`].
-pub fn has_stayed_readable(ledger: &Ledger, server: &ServerBacklog, key: &[u8], since_us: u64) -> bool {
-    let state = ledger.state.lock();
-    let account = &state.accounts[server.number];
-    !state.forbids(account, key) && account.blocked_keys.last_us(key) < since_us
-}
-
-/// Whether another router has just announced a hold of `key` at the server. An older one is that of a lost router, and
-/// is not worth a wait.
-pub fn is_held(ledger: &Ledger, server: &ServerBacklog, key: &[u8]) -> bool {
-    if is_calm(server) {
-        return false;
+impl Ledger {
+    /// Whether `key` is readable at the server, and no other router has blocked it since this time in [`clock::micros`].
+    pub fn has_stayed_readable(&self, server: &ServerBacklog, key: &[u8], since_us: u64) -> bool {
+        let state = self.state.lock();
+        let account = &state.accounts[server.number];
+        !state.forbids(account, key) && account.blocked_keys.last_us(key) < since_us
     }
-    let state = ledger.state.lock();
-    let account = &state.accounts[server.number];
-    let age = Duration::from_micros(clock::micros().saturating_sub(account.blocked_keys.last_us(key)));
-    age < ledger.patience() && account.foreign.values().any(|foreign| foreign.holds(key))
-}
 
-/// Whether this member has lacked its read lease at any moment since this time in [`clock::micros`].
-pub fn has_lacked_lease(ledger: &Ledger, since_us: u64) -> bool {
-    ledger.state.lock().has_lacked_lease(since_us)
-}
+    /// Whether another router has just announced a hold of `key` at the server. An older one is that of a lost router, and
+    /// is not worth a wait.
+    pub fn is_key_held(&self, server: &ServerBacklog, key: &[u8]) -> bool {
+        if is_calm(server) {
+            return false;
+        }
+        let state = self.state.lock();
+        let account = &state.accounts[server.number];
+        let age = Duration::from_micros(clock::micros().saturating_sub(account.blocked_keys.last_us(key)));
+        age < self.patience() && account.foreign.values().any(|foreign| foreign.holds(key))
+    }
 
-/// The same for a write that uses `server`. On a good day, it takes no lock.
-pub fn has_write_lacked_lease(ledger: &Ledger, server: &ServerBacklog, since_us: u64) -> bool {
-    !is_calm(server) && has_lacked_lease(ledger, since_us)
-}
+    /// Whether this member has lacked its read lease at any moment since this time in [`clock::micros`].
+    pub fn has_lacked_lease(&self, since_us: u64) -> bool {
+        self.state.lock().has_lacked_lease(since_us)
+    }
 
-/// Has `key` copied to a replica that has lost its item to a write which was then withdrawn.
-pub fn note_lacking(ledger: &Ledger, server: &ServerBacklog, key: &[u8]) {
-    if let Some(gaps) = &mut ledger.state.lock().accounts[server.number].gaps {
-        gaps.add(key);
+    /// The same for a write that uses `server`. On a good day, it takes no lock.
+    pub fn has_write_lacked_lease(&self, server: &ServerBacklog, since_us: u64) -> bool {
+        !is_calm(server) && self.has_lacked_lease(since_us)
+    }
+
+    /// Has `key` copied to a replica that has lost its item to a write which was then withdrawn.
+    pub fn note_lacking(&self, server: &ServerBacklog, key: &[u8]) {
+        if let Some(gaps) = &mut self.state.lock().accounts[server.number].gaps {
+            gaps.add(key);
+        }
     }
 }

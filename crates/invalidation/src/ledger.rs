@@ -7,12 +7,13 @@ use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ahash::AHashMap;
 use host::disk::Disk;
 use parking_lot::{Mutex, RwLock};
 use servers::clock;
+use servers::own_window::OwnWindow;
 use servers::server::{Address, Server, unpinned};
 use servers::tls::Tls;
 use tokio::sync::{oneshot, watch};
@@ -21,7 +22,7 @@ use tracing::{info, warn};
 
 use crate::disk::counters::CountersFile;
 use crate::disk::gutter_keys::GutterKeys;
-use crate::disk::spool::{SpoolError, SyncPolicy};
+use crate::disk::spool::SpoolError;
 use crate::disk::storage::{Storage, Unassigned};
 use crate::keys::backlog::EVERYTHING;
 use crate::keys::scope::{OwnKeys, Pattern, Rings, Scope};
@@ -32,11 +33,12 @@ use crate::pending::account::{Account, Flagged, KeySet, Totals};
 use crate::pending::ack::{Ack, AckOutcome};
 use crate::pending::gaps::Gaps;
 use crate::pending::gate::ServerBacklog;
+use crate::pending::majority::Majority;
 use crate::pending::state::{LedgerState, Need, OnDiskError, Standing, Wakers};
 
 /// How long a request waits for its pending deletes to be saved and announced to other routers.
 /// `--replica-read-lease` is added to this.
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(2500);
+pub const ANNOUNCE_MAX: Duration = Duration::from_millis(2500);
 /// How long a starting router waits to learn the other routers' pending deletes.
 const FIRST_POLL_MAX: Duration = Duration::from_millis(500);
 
@@ -80,8 +82,6 @@ pub struct LedgerConfig {
     pub limits: BacklogConfig,
     pub own_keys: OwnKeys,
     pub tls: Tls,
-    /// Has no effect, because pending deletes are always synced.
-    pub sync: SyncPolicy,
     /// The directory in which pending deletes are saved (`--state`).
     pub folder: Option<PathBuf>,
     pub disk: Disk,
@@ -239,7 +239,8 @@ impl Ledger {
         Self::open_at(config, None, Lifetime::Throwaway)
     }
 
-    fn open_at(
+    /// Like [`Self::open`]. A directory that was last used in another `home` gets a new router id, and keeps its entries.
+    pub fn open_at(
         config: LedgerConfig,
         home: Option<&str>,
         lifetime: Lifetime,
@@ -465,7 +466,6 @@ impl Ledger {
     }
 
     /// The former name of [`Self::first_poll`].
-    #[doc(hidden)]
     pub async fn first_look(&self) {
         self.first_poll().await;
     }
@@ -522,7 +522,7 @@ impl Ledger {
 
     /// How long a request waits until its pending deletes are saved and known to the other routers.
     pub fn patience(&self) -> Duration {
-        WAIT_MAX + self.limits.lease.unwrap_or_default()
+        ANNOUNCE_MAX + self.limits.lease.unwrap_or_default()
     }
 
     /// Records that a server missed a write of `key`, or a flush if the key is empty.
@@ -766,8 +766,7 @@ impl Ledger {
     }
 
     /// Takes the last deletes by pattern of any router, each with the time at which this router learned of it.
-    #[doc(hidden)]
-    pub fn take_recent_patterns(&self) -> Vec<(Vec<Pattern>, std::time::Instant)> {
+    pub fn take_recent_patterns(&self) -> Vec<(Vec<Pattern>, Instant)> {
         self.state.lock().recent_patterns.take()
     }
 
@@ -792,7 +791,6 @@ impl Ledger {
     }
 
     /// Whether a write that has missed a replica fails unless its pending delete survives the end of this process.
-    #[doc(hidden)]
     pub fn must_survive(&self) -> bool {
         self.survive() || !self.is_throwaway
     }
@@ -871,38 +869,104 @@ impl Ledger {
         };
         Arc::new(Self::new(limits, true))
     }
-}
 
-/// Who the router is among the others.
-pub(crate) mod identity {
-    use super::{Arc, Bulletin, Ledger, LedgerConfig, Lifetime, SpoolError};
-
-    /// Like [`Ledger::open`]. A directory that was last used in another `home` gets a new router id, and keeps its entries.
-    pub fn open_at(
-        config: LedgerConfig,
-        home: Option<&str>,
-        lifetime: Lifetime,
-    ) -> Result<Arc<Ledger>, SpoolError> {
-        Ledger::open_at(config, home, lifetime)
-    }
-
-    pub fn former_ids(ledger: &Ledger) -> Vec<String> {
-        ledger.former_ids.clone()
+    pub fn former_ids(&self) -> Vec<String> {
+        self.former_ids.clone()
     }
 
     /// Notes that the router `former` runs, so that no later process of this copy of its directory succeeds it.
-    pub fn disown(ledger: &Ledger, former: String) {
-        ledger.state.lock().forget_former_id(former);
+    pub fn disown(&self, former: String) {
+        self.state.lock().forget_former_id(former);
     }
 
     /// Takes over the notices of the router `former`, whose directory this router has.
-    pub fn succeed(ledger: &Ledger, former: String) {
-        ledger.succeeded.lock().push(former);
-        ledger.wakers.coordinator.notify_one();
+    pub fn succeed(&self, former: String) {
+        self.succeeded.lock().push(former);
+        self.wakers.coordinator.notify_one();
     }
 
-    pub fn set_bulletin(ledger: &Ledger, bulletin: Arc<dyn Bulletin>) {
-        ledger.bulletin.get_or_init(|| bulletin);
+    pub fn set_bulletin(&self, bulletin: Arc<dyn Bulletin>) {
+        self.bulletin.get_or_init(|| bulletin);
+    }
+
+    /// Whether another router has closed the whole server, and may not be there to open it again.
+    pub fn stays_closed(&self, server: &ServerBacklog) -> bool {
+        let state = self.state.lock();
+        let mut others = state.accounts[server.number].foreign.values();
+        (state.standing.as_ref()).is_some_and(|standing| standing.lacks_a_router)
+            && others.any(|other| other.notice.whole)
+    }
+
+    pub fn set_majority(&self, majority: Majority) {
+        let now = clock::now();
+        let mut state = self.state.lock();
+        state.notice_gap(now);
+        if let Some(standing) = &mut state.standing {
+            standing.reached.majority = majority;
+            standing.reached.renew(now);
+            state.check_lease(now);
+        }
+    }
+
+    /// The name of the counter that this router raises on its servers. On memcached, it is an item.
+    pub fn counter_name(&self) -> String {
+        self.own_keys.counter_name()
+    }
+
+    /// Whether the servers showed at this router's start that its cluster had gone on from this epoch of `pool`.
+    pub fn was_passed(&self, pool: &str, epoch: u64) -> bool {
+        let found = self.found_at_start.lock();
+        found.iter().flatten().any(|item| item.has_passed(pool, epoch))
+    }
+
+    /// Lets [`Self::was_passed`] be false from now on.
+    pub fn stop_looking_back(&self) {
+        self.found_at_start.lock().take();
+    }
+
+    /// Writes this router's records to the servers, although they have not changed.
+    pub fn publish_in_force(&self) {
+        self.in_force.lock().1 = true;
+        self.wakers.server_poller.notify_one();
+    }
+
+    /// Since when half of the servers have answered a poll.
+    pub fn half_answered_since(&self) -> Option<Instant> {
+        self.state.lock().standing.as_ref()?.reached.half_answered_since
+    }
+
+    /// How long ago the read lease has ended. `None` if it lasts, or if this process has never had one.
+    pub fn lease_lapsed_for(&self) -> Option<Duration> {
+        let end = self.state.lock().standing.as_ref()?.lease_end()?;
+        clock::now().checked_duration_since(end)
+    }
+
+    /// When the last gap in a member's read lease has ended, in the microseconds of the clock. 0 if there was none.
+    pub fn last_gap_end(&self) -> u64 {
+        let state = self.state.lock();
+        state.standing.as_ref().map_or(0, |standing| standing.gap_end_us)
+    }
+
+    /// Whether the last poll for the other routers' pending deletes has had an answer, by the address of the server. It
+    /// is known only while a majority is needed.
+    pub fn polled_servers(&self) -> BTreeMap<String, bool> {
+        let state = self.state.lock();
+        (state.standing.as_ref()).map_or_else(Default::default, |standing| standing.reached.polled.clone())
+    }
+
+    /// A new window for work of the router's own at `server`.
+    pub fn own_window(&self, server: &Server) -> OwnWindow {
+        self.replica(server).own_window(server)
+    }
+
+    /// Whether the router may read from this server as far as its leases go.
+    pub fn has_read_lease(&self, server: &ServerBacklog) -> bool {
+        server.has_read_lease() && !self.check_lease().is_zero()
+    }
+
+    /// Whether a known pending delete or timed-out write affects `key` at the server.
+    pub fn may_be_stale(&self, server: &Server, key: &[u8]) -> bool {
+        self.state.lock().forbids_at(&server.address, key)
     }
 }
 

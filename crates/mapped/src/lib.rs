@@ -7,18 +7,13 @@ mod gather;
 use std::fs::File;
 use std::io;
 use std::ops::{Deref, DerefMut, Range};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use memmap2::{MmapMut, MmapOptions, UncheckedAdvice};
 use rustix::fs::{FallocateFlags, fallocate};
 
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::allocator::map_large_allocations;
-    pub use crate::gather::Gather;
-}
+pub use allocator::map_large_allocations;
+pub use gather::Gather;
 
 /// A page-aligned region of mapped memory. Unwritten bytes are zero, and untouched pages are not resident.
 #[derive(Debug)]
@@ -115,28 +110,6 @@ impl MappedFile {
         })
     }
 
-    /// Creates and locks a file that only its owner can read. An existing file is emptied after it is locked.
-    ///
-    /// # Errors
-    /// The file cannot be opened, or it is already locked.
-    #[deprecated(note = "open the file and use `MappedFile::new`")]
-    pub fn create(path: &Path) -> io::Result<Self> {
-        let mut options = File::options();
-        options.read(true).write(true).create(true).mode(0o600);
-        let mapped = Self::new(options.open(path)?)?;
-        mapped.file.set_len(0)?;
-        Ok(mapped)
-    }
-
-    /// Opens and locks an existing file.
-    ///
-    /// # Errors
-    /// The file cannot be opened, or it is already locked.
-    #[deprecated(note = "open the file and use `MappedFile::new`")]
-    pub fn open(path: &Path) -> io::Result<Self> {
-        Self::new(File::options().read(true).write(true).open(path)?)
-    }
-
     /// Returns the current length of the mapped file in bytes.
     ///
     /// # Errors
@@ -193,6 +166,8 @@ impl MappedFile {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     const PAGE: usize = 64 << 10;

@@ -23,16 +23,12 @@ mod trace;
 
 mod replay;
 
-/// Items for Hearth's own programs. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cluster::Layout;
-    pub use crate::log::{Log, level_for};
-    pub use crate::replay::{Present, Replay, Shift};
-    pub use crate::replicas::{Found, Replicas, get, protect_others};
-    pub use crate::request::{Excerpt, Kind, Request};
-    pub use crate::server::INDEX_BYTES;
-}
+pub use cluster::Layout;
+pub use log::{Log, level_for};
+pub use replay::{Present, Replay, Shift};
+pub use replicas::{Found, Replicas, get, protect_others};
+pub use request::{Excerpt, Kind, Request};
+pub use server::INDEX_BYTES;
 
 /// The finalizer of SplitMix64. A replay draws its random numbers from this, so that it can be repeated.
 const fn mix(number: u64) -> u64 {

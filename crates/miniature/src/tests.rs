@@ -3,9 +3,8 @@
 use std::collections::HashSet;
 
 use crate::cluster::Cluster;
-use crate::internal::{Excerpt, Kind, Layout, Log, Present, Replay, Request, level_for};
 use crate::server::{NEVER, footprint};
-use crate::{is_drawn, mix};
+use crate::{Excerpt, Kind, Layout, Log, Present, Replay, Request, is_drawn, level_for, mix};
 
 const BYTES: u32 = 1000;
 /// The keys that three servers with two replicas hold.

@@ -19,13 +19,8 @@ mod sample;
 mod sentence;
 
 pub use by_reason::ByReason;
+pub use note::{Finding, Futile, KeyHash, Note, State, Tick};
 pub use reason::{Evidence, Reason, classify};
-
-/// The sample of keys that the router and `cache-node` keep, and their advice. Both can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::note::{Finding, Futile, KeyHash, Note, State, Tick};
-    pub use crate::sample::{Cover, PLACES, Sample};
-    pub use crate::sentence::{Cause, Causes, add_causes, clause, sentence};
-    pub use crate::tally::Tally;
-}
+pub use sample::{Cover, PLACES, Sample};
+pub use sentence::{Cause, Causes, add_causes, clause, sentence};
+pub use tally::Tally;

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// Why a read missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Reason {
     /// The key was not stored, as far back as the evidence reaches.
     Compulsory,

@@ -108,16 +108,16 @@ pub(crate) fn on_machine_of<'s>(
 
 #[cfg(test)]
 mod tests {
-    use admin_api::build;
 
     use super::{Coordinator, on_machine_of};
 
     #[test]
     fn the_coordinators_machine_is_known_by_its_address_or_its_name() {
-        let coordinator = build!(Coordinator {
+        let coordinator = Coordinator {
             name: "web1:9311".to_owned(),
             address: Some("10.0.0.1:9311".to_owned()),
-        });
+            ..Default::default()
+        };
         for (address, is_there) in [
             ("10.0.0.1:11211", true),
             ("10.0.0.1:11211:ascii:tls", true),

@@ -82,7 +82,7 @@ fn of_pool(pool: &Pool) -> String {
             match server.change {
                 Role::Joins => "joins",
                 Role::Leaves => "leaves",
-                _ => "",
+                Role::Stays => "",
             }
             .to_owned(),
             stays(server.share_after.map_or_else(|| "?".to_owned(), percent)),

@@ -9,9 +9,9 @@ use std::time::Duration;
 use admin_api::refusal::{Code, Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use service::HttpFailure;
 use service::admin::Token;
 use service::admin::client::{RequestError, request_within};
-use service::internal::HttpFailure;
 
 use crate::args::Target;
 use crate::text::{paragraph, printable_json};
@@ -263,4 +263,22 @@ pub(crate) fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
 )]
 pub(crate) fn pause(time: Duration) {
     std::thread::sleep(time);
+}
+
+/// Sends `GET path` to the router that the operator's commands would ask.
+///
+/// # Errors
+/// Says why there is no answer, and what to do.
+pub fn get(
+    router: Option<String>,
+    admin_token: Option<std::path::PathBuf>,
+    path: &str,
+) -> Result<Value, String> {
+    let target = Target {
+        router,
+        admin_token,
+        json: false,
+    };
+    let answer = Session::new(&target).and_then(|session| session.get(path));
+    answer.map_err(|failure| failure.to_string())
 }

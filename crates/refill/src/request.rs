@@ -30,7 +30,6 @@ impl Kind {
 
 /// The misses of one request. They count as one read of the database.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Request<'a> {
     /// The hash of each missed key.
     pub keys: &'a [u64],

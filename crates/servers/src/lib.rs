@@ -25,11 +25,11 @@
 
 pub use host::clock;
 
-mod own_address;
+pub mod own_address;
 
-mod authentication;
+pub mod authentication;
 mod beat;
-mod host_name;
+pub mod host_name;
 mod process;
 mod reply_times;
 pub mod stream;
@@ -42,53 +42,22 @@ pub mod health;
 pub mod server;
 
 pub mod limited;
-mod own_window;
+pub mod own_window;
 pub mod plain;
 mod spool;
 
 mod stats;
 
-mod figures;
+pub mod figures;
 pub mod selection;
 mod unsent;
 
 pub mod key_list;
 pub mod proxy;
 
-/// Items that only Hearth's own crates use. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::beat::next_beat;
-    pub use crate::key_list::probe::{exact_key_list, refuses_key_lists};
-    pub use crate::process::{Process, START_ERROR_SECONDS, is_same_start};
-    pub use crate::reply_times::ReplyTimes;
-    pub use crate::stats::{Evictions, ServerStats};
-    pub use crate::unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};
-
-    /// The machine's own addresses.
-    pub mod own_address {
-        pub use crate::own_address::{is_own, towards};
-    }
-
-    /// Servers that demand credentials.
-    pub mod authentication {
-        pub use crate::authentication::{has_caused, is_demanded_by, refused};
-    }
-
-    /// What a server's statistics mean.
-    pub mod figures {
-        pub use crate::figures::{
-            SlabBytes, bytes_in_slabs, discount_refused_flushes, stats_without_refused_flushes,
-        };
-    }
-
-    /// The window of the router's own work.
-    pub mod own_window {
-        pub use crate::own_window::{ClientQueues, OwnWindow, REQUEST_BYTES, Room};
-    }
-
-    /// Host names, as the system resolves them.
-    pub mod host_name {
-        pub use crate::host_name::{addresses, ask_system, avoid, connect, current_addresses};
-    }
-}
+pub use beat::next_beat;
+pub use key_list::probe::{exact_key_list, refuses_key_lists};
+pub use process::{Process, START_ERROR_SECONDS, is_same_start};
+pub use reply_times::ReplyTimes;
+pub use stats::{Evictions, ServerStats};
+pub use unsent::{wait_for_maintainer, wait_for_read_items, wait_for_unsent_replies};

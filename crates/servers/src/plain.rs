@@ -30,7 +30,6 @@ pub async fn connection(destination: &Server, tls: &Tls, timeout: Duration) -> i
 }
 
 /// Like [`connection`], for a caller that reads and writes by itself.
-#[doc(hidden)]
 pub async fn stream(destination: &Server, tls: &Tls, time_limit: Duration) -> io::Result<Box<dyn Stream>> {
     let time_limit = destination.connect_timeout.min(time_limit);
     let open = async {
@@ -76,7 +75,6 @@ pub async fn tcp(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Connects to the first of `addresses` that accepts. They may be different caches, so all connections must prefer the
 /// same one. With `time_limit`, each address gets a share of that time, and the runtime needs a timer.
-#[doc(hidden)]
 pub async fn tcp_in_order(addresses: &[SocketAddr], time_limit: Option<Duration>) -> io::Result<TcpStream> {
     let (others, last) = addresses.split_at(addresses.len().saturating_sub(1));
     let share = time_limit.map(|time_limit| time_limit / u32::try_from(others.len() + 1).unwrap_or(u32::MAX));

@@ -15,7 +15,6 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 /// How far a node has come with removing forgotten items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Forgotten {
     /// The number of the last order that is carried out.
     pub order: u64,

@@ -450,7 +450,6 @@ fn read_address(text: &str) -> Result<(Address, Option<bool>), String> {
 /// What a write returns if its server has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum SetErrors {
     /// SERVER_ERROR with the reason.
     Error,

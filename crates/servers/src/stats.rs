@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use protocol::internal::stage::{STAT_OVERDUE, STAT_STAGES};
+use protocol::stage::{STAT_OVERDUE, STAT_STAGES};
 
 use crate::plain::Connection;
 use crate::process::Process;

@@ -13,9 +13,11 @@ mod nearest;
 pub mod number;
 mod open_files;
 mod print;
+mod server_word;
 pub mod system;
 mod system_names;
 pub mod text;
+mod version;
 
 pub mod histogram;
 pub mod http;
@@ -25,15 +27,16 @@ pub mod secret_file;
 
 pub mod admin;
 
-#[doc(hidden)]
-pub mod internal;
-
 /// The building blocks of the status pages.
 pub use {charts, history};
 
+pub use http_failure::HttpFailure;
 pub use nearest::{did_you_mean, nearest};
 pub use open_files::raise_open_files;
 pub use print::print;
+pub use server_word::{USE_COMMAS, looks_like_server};
+pub use system_names::{ask_system, look_up, look_up_in_thread};
+pub use version::version;
 
 /// A hint to append to the error message when the program cannot listen on an address.
 pub fn listening_advice(error: &std::io::Error) -> &'static str {

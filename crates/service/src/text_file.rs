@@ -11,7 +11,6 @@ pub const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
 /// Why a file cannot be read as text. The message does not include the file name.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TextError {
     /// The file cannot be read.
     #[error("{0}")]

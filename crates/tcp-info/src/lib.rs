@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// What the kernel knows of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Info {
     /// The time since this side last sent data. Before its first data, that is the age of the connection.
     pub silent_for: Duration,

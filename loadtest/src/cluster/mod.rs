@@ -307,7 +307,7 @@ fn router_name(place: usize) -> String {
 }
 
 fn resolve(address: &str) -> Result<SocketAddr, ClusterError> {
-    let found = service::internal::look_up(address)
+    let found = service::look_up(address)
         .ok()
         .and_then(|found| found.first().copied());
     found.ok_or_else(|| ClusterError::Address {

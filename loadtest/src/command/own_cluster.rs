@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use admin_api::topology::Topology;
-use servers::internal::ServerStats;
+use servers::ServerStats;
 use service::admin::Token;
 
 use super::refuse;
@@ -56,9 +56,7 @@ async fn find_addresses(
     token: Option<&Token>,
 ) -> Result<(), String> {
     let silent = |error: io::Error| format!("no router answers at {written}: {error}");
-    let found = service::internal::look_up_in_thread(written)
-        .await
-        .map_err(silent)?;
+    let found = service::look_up_in_thread(written).await.map_err(silent)?;
     let address = found
         .into_iter()
         .next()

@@ -29,7 +29,7 @@ impl RunningArgs {
             .or_else(|| std::env::var("HEARTH_ROUTER").ok());
         let token = (self.admin_token.clone())
             .or_else(|| std::env::var_os("HEARTH_ADMIN_TOKEN_FILE").map(PathBuf::from));
-        let answer = operator::internal::get(router, token, "/cluster/forecast");
+        let answer = operator::get(router, token, "/cluster/forecast");
         let answer = answer.map_err(|why| format!("{why}. {otherwise}"))?;
         let mut pools = serde_json::from_value::<Forecast>(answer)
             .unwrap_or_default()

@@ -1,9 +1,9 @@
 //! Simulates one server's memory. Stock memcached is modeled by its eviction rules, and a cache-node by its
 //! real store.
 
-use cache_node::embedded::internal::{is_first_hit, take_over_use, turns_left};
+use cache_node::embedded::member::{is_first_hit, take_over_use, turns_left};
 use cache_node::embedded::{Change, NewItem, Read, Store, StoreConfig};
-use miniature::internal::Found;
+use miniature::Found;
 use protocol::UnixSeconds;
 
 use super::segmented_lru::SegmentedLru;

@@ -1,6 +1,6 @@
 //! Applies the router's rules for replicas to simulated servers, for the simulations of scenarios and of recordings.
 
-use miniature::internal::{Found, Replicas, get, protect_others};
+use miniature::{Found, Replicas, get, protect_others};
 use rand::RngExt as _;
 
 use super::cache::Cache;

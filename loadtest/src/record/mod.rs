@@ -458,7 +458,7 @@ pub(crate) fn trace(recordings: &[Recording]) -> (String, u64) {
 
 #[cfg(test)]
 mod tests {
-    use invalidation::internal::lease_of;
+    use invalidation::lease_of;
 
     use super::{Names, Recording, Replicas, leave_out_replicas, trace};
 

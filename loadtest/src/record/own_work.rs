@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
-use invalidation::internal::{is_key_lease, lease_of};
 use invalidation::own_items::is_own_item;
+use invalidation::{is_key_lease, lease_of};
 
 /// A lease or a placeholder is a lease, which ends after this long.
 const LEASE_MICROS: u64 = 2_000_000;

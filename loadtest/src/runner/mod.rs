@@ -369,7 +369,7 @@ fn facts(scenario: &Scenario, prepared: &Prepared) -> RunResult {
         search_end: scenario.search.map(|search| search.to),
         environment: format!(
             "hearth {}, {cpus} × {model}; {}",
-            service::internal::version(),
+            service::version(),
             command.join(" ")
         ),
         ..Outcome::default()

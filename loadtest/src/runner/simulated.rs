@@ -10,7 +10,7 @@ use ahash::{AHashMap, AHashSet};
 use bytes::BytesMut;
 use cache_node::embedded::{Jitter, StoreConfig};
 use client::ReplyKind;
-use miniature::internal::Found;
+use miniature::Found;
 use protocol::Exptime;
 use rand::RngExt as _;
 use refill::{Decision, Gate, Missed, Outcome as Decided, Settings};

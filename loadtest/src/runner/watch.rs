@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use servers::internal::ServerStats;
+use servers::ServerStats;
 use tokio::time::MissedTickBehavior;
 
 use crate::access::{Connection, Endpoint};

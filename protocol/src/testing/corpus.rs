@@ -18,8 +18,13 @@ pub struct Case {
 pub enum Outcome {
     /// A valid message, in canonical form.
     Message(Vec<u8>),
-    /// A rejected request: the error line, and whether it is sent to the client.
-    Refusal { line: Vec<u8>, told: bool },
+    /// A rejected request.
+    Refusal {
+        /// The error line.
+        line: Vec<u8>,
+        /// Whether the line is sent to the client.
+        told: bool,
+    },
     /// The decoder rejects a value as too large, and asks for this key to be deleted.
     Oversized(Vec<u8>),
     /// The decoder closes the connection, with this reason.

@@ -12,14 +12,30 @@ use crate::limits::RequestLimits;
 /// the input was split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A request, in canonical form and as received.
-    Request { plain: Vec<u8>, wire: Vec<u8> },
-    /// A rejected request: the error, and whether it is sent to the client.
-    Reject { error: ProtocolError, reply: bool },
-    /// An oversized value, with the key that must be deleted.
-    Oversized { key: Vec<u8> },
-    /// The decoder asks to close the connection, possibly with an error.
-    Close { error: Option<ProtocolError> },
+    /// A valid request.
+    Request {
+        /// Its canonical form.
+        plain: Vec<u8>,
+        /// Its bytes as received.
+        wire: Vec<u8>,
+    },
+    /// A rejected request.
+    Reject {
+        /// The cause.
+        error: ProtocolError,
+        /// Whether the error is sent to the client.
+        reply: bool,
+    },
+    /// An oversized value.
+    Oversized {
+        /// The key that must be deleted.
+        key: Vec<u8>,
+    },
+    /// The decoder asks to close the connection.
+    Close {
+        /// The error to send first.
+        error: Option<ProtocolError>,
+    },
 }
 
 /// Size limits for values and command lines that are so small that short test inputs exceed them.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::change::{self as api, Change};
-use admin_api::{build, more};
+use admin_api::more;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -18,8 +18,7 @@ use tracing::warn;
 
 use super::body::Posted;
 use super::typed::typed;
-use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe};
-use super::{obstacles, peers};
+use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe, obstacles, peers};
 use crate::control::{ChangeError, KeyMigration, ListChange, own_hits};
 use crate::route::config::definition::ServerList;
 use crate::route::pool::checked::PoolView;
@@ -113,11 +112,11 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         Phase::Settle => (api::Phase::Settle, Some(1.0)),
     };
     let on_demand = match &progress.unlisted {
-        Some(unlisted) if progress.phase == Phase::Pull => Some(build!(api::OnDemand {
+        Some(unlisted) if progress.phase == Phase::Pull => Some(api::OnDemand {
             servers: unlisted.servers.clone(),
             hits: unlisted.hits,
             old_share: unlisted.old_share,
-        })),
+        }),
         _ => None,
     };
     let left_s = (progress.phase == Phase::Pull && on_demand.is_none()).then(|| {
@@ -130,19 +129,19 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
     let items_left = shared.change.items_left.lock().clone();
     let cut_short = progress.cut_short.iter().map(|pool| {
         let left = items_left.get(pool).copied().filter(|left| *left > 0);
-        (pool.clone(), build!(api::CutShort { items_left: left }))
+        (pool.clone(), api::CutShort { items_left: left })
     });
     let replicas = progress.replicas.iter().map(|(pool, replicas)| {
-        let replicas = build!(api::Copies {
+        let replicas = api::Copies {
             wanted: replicas.wanted,
             full: replicas.full,
             filling: replicas.filling.clone(),
             unlisted: replicas.unlisted.clone(),
             refusing: replicas.refusing.clone(),
-        });
+        };
         (pool.clone(), replicas)
     });
-    let mut change = build!(Change {
+    let mut change = Change {
         phase,
         pools: typed(&json!(progress.pools), &["zone"]),
         uninformed: is_uninformed(shared, &progress),
@@ -165,7 +164,8 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
             "unclean": progress.unclean,
             "moving_hits": own_hits(shared),
         },
-    });
+        ..Default::default()
+    };
     if progress.phase != Phase::Steady {
         let awaited = if change.on_demand.is_some() {
             "reads"

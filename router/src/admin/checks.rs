@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::checks::{Contact, MovedName, Overview, Pool, Region, Report, Router, Server, Unused};
 use axum::Extension;
 use axum::extract::State;
@@ -12,7 +11,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use coordination::contents::Run;
 use futures_util::future::join_all;
-use invalidation::internal::FailoverMark;
+use invalidation::FailoverMark;
 use serde_json::{Value, json};
 use servers::health::ServerState;
 
@@ -53,33 +52,29 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
     let status = shared.status.lock().clone();
     let own = routers::Report::of(admin, recorder);
     let progress = shared.change.progress.borrow().clone();
-    let moved_names = progress.moved_names.into_iter().map(|moved| {
-        build!(MovedName {
-            server: moved.server,
-            address: moved.address,
-            found: moved.found.to_string(),
-            aborted: moved.is_aborted,
-        })
+    let moved_names = progress.moved_names.into_iter().map(|moved| MovedName {
+        server: moved.server,
+        address: moved.address,
+        found: moved.found.to_string(),
+        aborted: moved.is_aborted,
     });
     let addresses = shared.invalidations.strangers();
     let strangers = (config.servers()).filter(|(_, server)| addresses.contains(&server.address.to_string()));
-    let regions = shared.live.outbox.statuses().into_iter().map(|region| {
-        build!(Region {
-            own_router: own_router(admin, &region.pool),
-            pool: region.pool,
-            pending: region.pending,
-            behind_seconds: region.behind.as_secs_f64(),
-            error: region.error,
-            lost: region.lost,
-            lost_seconds_ago: region.last_loss.map(|(ago, _)| ago.as_secs()),
-            lost_because: region.last_loss.map(|(_, why)| why.to_owned()),
-        })
+    let regions = shared.live.outbox.statuses().into_iter().map(|region| Region {
+        own_router: own_router(admin, &region.pool),
+        pool: region.pool,
+        pending: region.pending,
+        behind_seconds: region.behind.as_secs_f64(),
+        error: region.error,
+        lost: region.lost,
+        lost_seconds_ago: region.last_loss.map(|(ago, _)| ago.as_secs()),
+        lost_because: region.last_loss.map(|(_, why)| why.to_owned()),
     });
     let has_caches = |name: &&String| {
         let mut servers = config.servers().filter(|(pool, _)| pool == name);
         servers.any(|(_, server)| shared.invalidations.is_cache(server))
     };
-    build!(Report {
+    Report {
         regions: regions.collect(),
         distant_pools: config.distant_pools.iter().filter(has_caches).cloned().collect(),
         version: Some(own.version),
@@ -116,7 +111,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         change: change::describe_change(admin),
         member: (shared.settings.member.as_ref()).map(|own| own.borrow().member.clone()),
         more: admin_api::more! {"process": own.process},
-    })
+    }
 }
 
 /// The name of a server in another region's `pool` that has the address of a router of this cluster.
@@ -152,11 +147,12 @@ pub(super) async fn of_cluster(
             config.pools.iter().map(|view| pool(view, shared, &medians))
         )),
     );
-    let own = build!(Router {
+    let own = Router {
         name: shared.control_settings.name.clone(),
         contact: Contact::Answers,
         report: Some(report(&admin, &recorder)),
-    });
+        ..Default::default()
+    };
     let others = others.iter().zip(answers).enumerate();
     let others = others.map(|(place, (other, answer))| {
         // Members always reach each other, also in a trial on the loopback.
@@ -172,14 +168,14 @@ pub(super) async fn of_cluster(
             },
         )
     });
-    let overview = build!(Overview {
+    let overview = Overview {
         pools,
         routers: [own].into_iter().chain(others).collect(),
         unlisted_routers: peers::unlisted(shared),
-    });
+    };
     // The dashboard shows the same findings as `hearth status`.
     let mut document = json!(overview);
-    for (field, finding) in operator::internal::findings(&overview) {
+    for (field, finding) in operator::findings(&overview) {
         document[field] = finding;
     }
     answer(StatusCode::OK, &document)
@@ -191,7 +187,7 @@ fn router(other: &Other, answer: Result<Value, Unanswered>, unanswered: Contact)
     let report = answer.map_err(|why| why.to_string()).and_then(|answer| {
         serde_json::from_value::<Report>(answer).map_err(|why| format!("its answer cannot be read: {why}"))
     });
-    build!(Router {
+    Router {
         name: other.record.name.clone(),
         contact: match report {
             _ if !other.has_session => Contact::Lost,
@@ -201,7 +197,7 @@ fn router(other: &Other, answer: Result<Value, Unanswered>, unanswered: Contact)
         error: report.as_ref().err().cloned(),
         is_replaced,
         report: report.ok(),
-    })
+    }
 }
 
 /// Whether the router `asker` can expect an answer: the other has an admin address, and not on the loopback of
@@ -219,20 +215,22 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
         .into_iter()
         .zip(&view.pool.servers)
         .map(|(listed, used)| {
-            let server = build!(Server {
+            let server = Server {
                 name: listed.name,
                 address: listed.address,
                 zone: listed.zone,
                 more: listed.more,
-            });
+                ..Default::default()
+            };
             (server, Some(Arc::clone(used)))
         });
     let leaving = change::leaving(shared, view).into_iter().map(|(old, used)| {
-        let server = build!(Server {
+        let server = Server {
             name: old.name,
             address: old.address,
             leaves: true,
-        });
+            ..Default::default()
+        };
         (server, used)
     });
     let servers = staying.chain(leaving).map(|(mut server, used)| async move {
@@ -240,7 +238,7 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
         match probe(shared, &used).await {
             Err(error) => {
                 server.has_timed_out = error.kind() == std::io::ErrorKind::TimedOut;
-                server.refuses_credentials = servers::internal::authentication::has_caused(&error);
+                server.refuses_credentials = servers::authentication::has_caused(&error);
                 server.error = Some(error.to_string());
             }
             Ok(contents) => {
@@ -269,12 +267,12 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
         }
         server
     });
-    build!(Pool {
+    Pool {
         servers: join_all(Vec::from_iter(servers)).await,
         name: pool.name,
         copies: pool.copies,
         more: pool.more,
-    })
+    }
 }
 
 /// Whether a server still counts as a full copy, although it has restarted or was flushed since.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::key_text;
 use admin_api::keys::{Counted, Deletion};
-use admin_api::{build, key_text};
 use axum::extract::State;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
@@ -52,12 +52,13 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
     let servers = shared.invalidations.servers();
     let shown =
         |pattern: &Pattern| Vec::from_iter(pattern.0.iter().map(|part| key_text::write(part))).join("*");
-    let mut deletion = build!(Deletion {
+    let mut deletion = Deletion {
         prefix: key_text::write(&key_text::read(&prefix)),
         patterns: patterns.iter().map(shown).collect(),
         saved: shared.invalidations.survive(),
         at_all_routers: shared.cluster.is_some(),
-    });
+        ..Default::default()
+    };
     if dry_run {
         let counts = servers.iter().map(|server| count(shared, server, &patterns));
         deletion.servers = join_all(counts).await;
@@ -100,7 +101,7 @@ async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
             StatusCode::CONFLICT,
             format!("{why}. Try again when that server has deleted them, or use one shorter prefix"),
         ),
-        why => Refusal(
+        why @ MatchingError::NotSaved(_) => Refusal(
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{why}: send the request again"),
         ),
@@ -161,7 +162,7 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
     let outcome = timeout(EXAMINE_TIMEOUT, examine).await.unwrap_or(Ok(false));
     let lacks_lists = matches!(outcome, Err(InspectError::Refused(_)));
     let may_empty = shared.settings.own_keys.are_all();
-    build!(Counted {
+    Counted {
         name: server.name.clone(),
         examined,
         matching,
@@ -172,5 +173,5 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
         },
         is_emptied: lacks_lists && may_empty,
         is_stuck: lacks_lists && !may_empty,
-    })
+    }
 }

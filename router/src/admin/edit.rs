@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin_api::build;
 use admin_api::preview::Preview;
 use admin_api::topology::Topology;
 use axum::extract::State;
@@ -132,11 +131,11 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         let unkept_promises = super::unkept::promises(&admin.shared, &after);
         return Ok(answer(
             StatusCode::OK,
-            &build!(Preview {
+            &Preview {
                 pools,
                 notes,
-                unkept_promises
-            }),
+                unkept_promises,
+            },
         ));
     }
     if request.how == KeyMigration::Copy {
@@ -155,10 +154,11 @@ async fn carry_out(admin: &Admin, edit: Edit, request: Request) -> Answer {
         admin.control.request(change).await?;
     }
     let pools = edited.iter().map(|(_, after)| super::pool(after, &admin.shared));
-    let document = build!(Topology {
+    let document = Topology {
         pools: pools.collect(),
-        notes
-    });
+        notes,
+        ..Default::default()
+    };
     Ok(answer(StatusCode::ACCEPTED, &document))
 }
 

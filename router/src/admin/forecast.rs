@@ -247,7 +247,10 @@ mod tests {
         });
         for_clients(&mut memory, 160.0, |factor| {
             let hit_rate = if factor > 1.0 { 0.75 } else { 0.5 };
-            admin_api::build!(super::Row { hit_rate })
+            super::Row {
+                hit_rate,
+                ..Default::default()
+            }
         });
         let of_prefix = |place: usize| &memory["prefixes"][place]["misses_per_second"];
         assert_eq!(

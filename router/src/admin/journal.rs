@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use invalidation::PendingStatus;
-use servers::clock;
 use servers::health::ServerState;
-use servers::internal::is_same_start;
 use servers::server::{Address, Server};
+use servers::{clock, is_same_start};
 use service::history::Tone;
 use tokio::time::timeout;
 

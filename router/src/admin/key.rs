@@ -4,8 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use admin_api::key_text;
 use admin_api::keys::{Inspection, Item, Place};
-use admin_api::{build, key_text};
 use axum::extract::State;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
@@ -64,7 +64,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
     let replicas = places.iter().map(async |(server, stored_as)| {
         let found = read(shared, server, stored_as).await;
         let pool = config.servers().find(|(_, used)| used.address == server.address);
-        build!(Place {
+        Place {
             server: server.name.clone(),
             address: server.address.to_string(),
             pool: pool.map(|(pool, _)| pool.to_owned()),
@@ -72,12 +72,12 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
             readable: shared.invalidations.may_read(server, stored_as),
             error: found.as_ref().err().map(ToString::to_string),
             item: found.ok().flatten(),
-        })
+        }
     });
-    let inspection = build!(Inspection {
+    let inspection = Inspection {
         copies: join_all(Vec::from_iter(replicas)).await,
         key: key_text::write(&key),
-    });
+    };
     Ok(answer(StatusCode::OK, &inspection))
 }
 
@@ -109,7 +109,7 @@ async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option
     connection
         .ask_for_lines(&sample.inspect().ok_or_else(too_long)?.wire)
         .await?;
-    Ok(Some(build!(Item {
+    Ok(Some(Item {
         bytes: item.data.len() as u64,
         flags: item.flags,
         ttl_seconds: ttl_seconds(&connection.line().await?),
@@ -117,7 +117,7 @@ async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option
         start: item.data[..item.data.len().min(SHOWN_BYTES)]
             .escape_ascii()
             .to_string(),
-    })))
+    }))
 }
 
 /// Reads the time to live from the reply to `me`. -1 means no expiry. Older versions of memcached write all times

@@ -2,7 +2,7 @@
 
 use admin_api::key_text;
 use serde_json::Value;
-use service::admin::internal::Sees;
+use service::admin::Sees;
 
 use crate::shared::Shared;
 

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json};
 use serde::Deserialize;
-use service::admin::internal::Sees;
+use service::admin::Sees;
 
 use super::body::Posted;
 use super::coordinator::to_its_end;

@@ -43,10 +43,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin_api::checks::{Name, Unready};
+use admin_api::more;
 use admin_api::pending::{Invalidations, Pending};
 use admin_api::refusal::{self, Code};
 use admin_api::topology::{self, Topology};
-use admin_api::{build, more};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri, header};
@@ -55,7 +55,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use config_file::error::unknown;
 use futures_util::future::BoxFuture;
-use invalidation::internal::FailoverMark;
+use invalidation::FailoverMark;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use servers::clock;
@@ -269,7 +269,14 @@ fn answer(status: StatusCode, body: &impl Serialize) -> Response {
 }
 
 fn refusal(status: StatusCode, code: Code, why: String) -> Response {
-    answer(status, &build!(refusal::Refusal { error: why, code }))
+    answer(
+        status,
+        &refusal::Refusal {
+            error: why,
+            code,
+            ..Default::default()
+        },
+    )
 }
 
 /// An error response: a status, and `{"error": …, "code": …}`.
@@ -307,14 +314,15 @@ async fn topology(State(admin): State<Admin>) -> Response {
 /// The servers of each pool and their states.
 fn describe(shared: &Shared) -> Topology {
     let config = shared.config.load();
-    build!(Topology {
+    Topology {
         pools: config.pools.iter().map(|view| pool(view, shared)).collect(),
         more: more! {
             "epoch": config.epoch,
             "checksum": format!("{:016x}", config.checksum()),
             "last_error": shared.status.lock().last_error,
         },
-    })
+        ..Default::default()
+    }
 }
 
 fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
@@ -324,7 +332,7 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
             .topology
             .as_ref()
             .and_then(|topology| topology.servers.get(index));
-        build!(topology::Server {
+        topology::Server {
             name: server.name.clone(),
             address: server.address.to_string(),
             zone: view.pool.zones.get(index).cloned().flatten(),
@@ -333,15 +341,17 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
                 "state": shared.registry.state(&server.name).name(),
                 "ejected": out.as_ref().is_some_and(|out| out.contains(&server.name)),
             },
-        })
+            ..Default::default()
+        }
     });
     let hash = view.hash_name().unwrap_or_else(|| "replicated".to_owned());
-    build!(topology::Pool {
+    topology::Pool {
         name: view.pool.name.clone(),
         copies: view.replicas(),
         servers: servers.collect(),
         more: more! {"hash": hash},
-    })
+        ..Default::default()
+    }
 }
 
 /// Returns the configuration in use, its source files and the result of the last reload.
@@ -452,16 +462,15 @@ fn names_json(shared: &Shared) -> Vec<Name> {
         .names
         .standings()
         .into_iter()
-        .map(|(question, standing, found)| {
-            build!(Name {
-                name: question.name().to_string(),
-                last_error: standing.last_error.clone(),
-                more: more! {
-                    "kind": question.kind(),
-                    "found": found.map(|found| found.describe()),
-                    "heard": standing.latest_addresses(),
-                },
-            })
+        .map(|(question, standing, found)| Name {
+            name: question.name().to_string(),
+            last_error: standing.last_error.clone(),
+            more: more! {
+                "kind": question.kind(),
+                "found": found.map(|found| found.describe()),
+                "heard": standing.latest_addresses(),
+            },
+            ..Default::default()
         })
         .collect()
 }
@@ -544,29 +553,28 @@ fn pending(admin: &Admin) -> Invalidations {
     let write_error = admin.shared.state_error();
     let directory = recorder::state_directory(&admin.shared).and_then(|path| std::path::absolute(path).ok());
     let now = clock::unix().as_secs();
-    let servers = admin.shared.pending().into_iter().map(|status| {
-        build!(Pending {
-            server: status.server,
-            pending: status.depth,
-            oldest_seconds: status.oldest_unix.map(|since| now.saturating_sub(since)),
-            closed: status.is_closed,
-            stuck: invalidations.is_stuck(&status.replica),
-            refusal: invalidations.refusal(&status.replica),
-            set_aside: status.replica.is_set_aside(),
-            more: more! {
-                "pool": status.pool,
-                "in_doubt": status.in_doubt,
-                "bytes": status.bytes,
-                "everything": status.everything,
-                "told_other_routers": status.announced,
-                "marked_by_other_routers": status.is_stale,
-                "readable": status.replica.is_readable(),
-                "replayed_total": status.totals.replayed,
-                "refused_total": status.totals.refused,
-            },
-        })
+    let servers = admin.shared.pending().into_iter().map(|status| Pending {
+        server: status.server,
+        pending: status.depth,
+        oldest_seconds: status.oldest_unix.map(|since| now.saturating_sub(since)),
+        closed: status.is_closed,
+        stuck: invalidations.is_stuck(&status.replica),
+        refusal: invalidations.refusal(&status.replica),
+        set_aside: status.replica.is_set_aside(),
+        more: more! {
+            "pool": status.pool,
+            "in_doubt": status.in_doubt,
+            "bytes": status.bytes,
+            "everything": status.everything,
+            "told_other_routers": status.announced,
+            "marked_by_other_routers": status.is_stale,
+            "readable": status.replica.is_readable(),
+            "replayed_total": status.totals.replayed,
+            "refused_total": status.totals.refused,
+        },
+        ..Default::default()
     });
-    build!(Invalidations {
+    Invalidations {
         durable: invalidations.are_durable(),
         write_error,
         servers: servers.collect(),
@@ -576,7 +584,8 @@ fn pending(admin: &Admin) -> Invalidations {
             "limit_bytes": invalidations.limits.limit_bytes,
             "disk_bytes": disk_bytes,
         },
-    })
+        ..Default::default()
+    }
 }
 
 /// Selects the server whose pending deletes to discard, for example after it was flushed or when its router

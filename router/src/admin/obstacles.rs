@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::build;
 use admin_api::change::{Delay, Obstacle};
 use coordination::records;
-use coordination::records::internal::{Cause, Causes};
+use coordination::records::{Cause, Causes};
 
 /// Where the advice for users of the admin API begins.
 const ADVICE: [&str; 4] = [
@@ -20,12 +19,12 @@ pub(super) fn describe(delays: &BTreeSet<records::Delay>, causes: &Causes) -> Ve
         let why = &delay.why;
         let cause = causes.get(why);
         let end = ADVICE.iter().find_map(|advice| why.find(advice));
-        build!(Delay {
+        Delay {
             code: cause.map_or(Obstacle::Other, |cause| code(*cause)),
             why: why.clone(),
             reason: Some(why[..end.unwrap_or(why.len())].to_owned()),
             needs_force: delay.needs_force,
-        })
+        }
     };
     delays.iter().map(describe).collect()
 }

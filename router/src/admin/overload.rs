@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::overload::{AtServer, Recent, SECONDS};
 use parking_lot::Mutex;
 
@@ -21,7 +20,7 @@ pub(crate) struct Readings(Mutex<VecDeque<Recent>>);
 fn reading(registry: &Registry) -> Recent {
     let servers = registry.destinations().into_iter().map(|(name, connections)| {
         let sum = |of: fn(&ServerCounters) -> u64| connections.iter().map(|one| of(&one.counters)).sum();
-        let server = build!(AtServer {
+        let server = AtServer {
             requests: sum(|counters| counters.requests.get()),
             replies: sum(ServerCounters::replied),
             failed: sum(|counters| counters.errors.total()),
@@ -34,20 +33,20 @@ fn reading(registry: &Registry) -> Recent {
                 .max()
                 .unwrap_or(0),
             bytes: sum(|counters| counters.bytes_read.get() + counters.bytes_written.get()),
-        });
+        };
         (name, server)
     });
     let failed = |error: UpstreamError| {
         let count = registry.sum(|worker| worker.failures.get(error));
         (error.name().to_owned(), count)
     };
-    build!(Recent {
+    Recent {
         requests: registry.sum(|worker| Op::ALL.map(|op| worker.requests.get(op)).iter().sum()),
         failed: UpstreamError::ALL.map(failed).into(),
         refused_clients: registry.sum(|worker| worker.connections_rejected.get()),
         closed_clients: registry.sum(|worker| worker.connections_over_memory.get()),
         servers: servers.collect(),
-    })
+    }
 }
 
 impl Readings {

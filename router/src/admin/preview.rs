@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::build;
 use admin_api::preview::{self as api, Role};
 use discovery::table::Query;
 use futures_util::future::join_all;
@@ -95,7 +94,7 @@ pub(super) async fn of(
     let described = servers.iter().enumerate().map(|(place, server)| {
         let host = server.address.host();
         let is_being_resolved = server.at.is_empty() && is_asked_for(&Query::Host(host.to_owned()));
-        build!(api::Server {
+        api::Server {
             name: server.name.clone(),
             address: server.address.to_string(),
             change: match (has(before, server), has(after, server)) {
@@ -118,7 +117,7 @@ pub(super) async fn of(
             needed_bytes: demand(place).and_then(|demand| demand.needed_bytes),
             evictions: reports[place].as_ref().ok().and_then(|report| report.evictions),
             share_after: outcome.as_ref().map(|outcome| outcome.shares[place]),
-        })
+        }
     });
     let staying = (0..servers.len()).filter(|place| has(after, servers[*place]));
     let excess = staying.map(|place| Some(demand(place)?.excess_bytes));
@@ -128,7 +127,7 @@ pub(super) async fn of(
     } else {
         None
     };
-    build!(api::Pool {
+    api::Pool {
         name: after.pool.name.clone(),
         copies: after.replicas(),
         moved_share: outcome.as_ref().map(|outcome| outcome.moved),
@@ -144,7 +143,7 @@ pub(super) async fn of(
             )
         }),
         servers: Vec::from_iter(described),
-    })
+    }
 }
 
 #[expect(

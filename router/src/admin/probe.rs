@@ -9,11 +9,10 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::internal::{ServerStats, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
-use servers::{clock, proxy};
-use service::internal::look_up_in_thread;
+use servers::{ServerStats, clock, proxy, refuses_key_lists};
+use service::look_up_in_thread;
 use tokio::time::timeout;
 
 use super::visit::{Line, Reading};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use miniature::internal::{Excerpt, Log, Request, level_for};
+use miniature::{Excerpt, Log, Request, level_for};
 use servers::clock;
 
 use super::misses::places;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use miss_reason::internal::Tick;
+use miss_reason::Tick;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use servers::clock;

@@ -1,7 +1,6 @@
 //! Lists why a running router does not keep the promises. Besides its routes and options, that can be the other routers
 //! and the servers.
 
-use admin_api::build;
 use admin_api::promises::Unkept;
 use coordination::records::{Routes, View};
 
@@ -15,19 +14,17 @@ pub(super) fn promises(shared: &Shared, config: &Config) -> Vec<Unkept> {
         .chain(other_routes)
         .chain(uncleaned_server(shared));
     let mut unkept = config.promises().unkept();
-    unkept.extend(reasons.map(|(why, instead)| {
-        build!(Unkept {
-            promise: "fresh".to_owned(),
-            why,
-            instead: instead.to_owned(),
-        })
+    unkept.extend(reasons.map(|(why, instead)| Unkept {
+        promise: "fresh".to_owned(),
+        why,
+        instead: instead.to_owned(),
     }));
     unkept
 }
 
 /// Each router checks only its own routes, so none knows whether its writes reach all that the other reads.
 fn other_routes(view: &View) -> Option<(String, &'static str)> {
-    let serving = coordination::records::internal::serving(view);
+    let serving = coordination::records::serving(view);
     let mut serving = serving
         .filter_map(|router| Some((&router.name, router.routes.as_ref()?)))
         .filter(|(_, routes)| !are_left(view, routes));

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
-use servers::internal::figures::{bytes_in_slabs, discount_refused_flushes};
-use servers::internal::{Process, ServerStats};
+use servers::figures::{bytes_in_slabs, discount_refused_flushes};
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
+use servers::{Process, ServerStats};
 
 use super::forecast::Answer;
 

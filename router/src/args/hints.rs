@@ -2,8 +2,8 @@
 
 use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use service::internal::{USE_COMMAS, looks_like_server};
 use service::mistake::{mistake, stray_word};
+use service::{USE_COMMAS, looks_like_server};
 
 /// What other programs call their list of servers.
 const FOREIGN_LISTS: [&str; 8] = [

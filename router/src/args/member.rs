@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use control::internal::role::Presence;
+use control::role::Presence;
 use servers::stream::Stream;
 use tokio::sync::watch;
 

@@ -24,7 +24,6 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
 pub(crate) use command_line::{CommandLine, StateSource};
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
-use invalidation::SyncPolicy;
 pub(crate) use member::Host;
 pub use member::OwnServer;
 pub use member_settings::{ClientPort, RouterSettings};
@@ -75,7 +74,7 @@ mod heading {
 // The first paragraph of an option's comment is the text of `-h`, which has room for 45 characters with the default. All
 // paragraphs are the text of `--help`. `command` adds the defaults that clap knows.
 #[derive(Clone, Parser)]
-#[command(name = "router", version = service::internal::version(), max_term_width = 80, after_help = EXAMPLES)]
+#[command(name = "router", version = service::version(), max_term_width = 80, after_help = EXAMPLES)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 // Helm charts and systemd units append the user's flags to their own, so the last occurrence of a flag wins.
 #[command(args_override_self = true)]
@@ -429,8 +428,8 @@ pub struct Options {
     /// Has no effect: pending deletes are always synced
     ///
     /// Example: --spool-sync each
-    #[arg(long, default_value = "each", value_name = "WHEN", help_heading = heading::FAILURES, hide_short_help = true)]
-    pub spool_sync: SyncPolicy,
+    #[arg(long, default_value = "each", value_name = "WHEN", value_parser = ["each", "off"], hide_possible_values = true, help_heading = heading::FAILURES, hide_short_help = true)]
+    pub spool_sync: String,
     /// Timeout for server replies [default: 2s, or 1s with replicas or failover]
     ///
     /// A given value holds for all pools. The setting `server_timeout` of a pool overrides this.

@@ -6,7 +6,6 @@ use servers::server::{Listed, Source, read_zone};
 
 /// The zone in which a router runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OwnZone {
     Named(String),
     /// The zone that this Kubernetes service reports for the router's own pod.

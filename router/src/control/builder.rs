@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cluster::transition::Phase;
-use control::internal::Deployment;
+use control::Deployment;
 use coordination::records::PoolRecord;
 use servers::server::{Address, Server, unpinned};
 

@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use control::Outcome;
 use coordination::contents::Run;
-use invalidation::internal::{has_met_elsewhere, has_saved_items, origin};
 use invalidation::{Origin, Pace, Rings, SweepOrder, Swept};
-use servers::clock;
-use servers::internal::ServerStats;
-use servers::internal::figures::stats_without_refused_flushes;
+use servers::figures::stats_without_refused_flushes;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
 use servers::server::Server;
 use servers::tls::Tls;
+use servers::{ServerStats, clock};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
@@ -63,7 +61,7 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
     }
     let stats = ServerStats::ask(&mut open(server, tls).await?).await?;
     let are_saved = stats.process.is_restored;
-    if are_saved && has_saved_items(&shared.invalidations, &stats) {
+    if are_saved && shared.invalidations.has_saved_items(&stats) {
         // These items are the cluster's own, so emptying the server needs no operator. It has missed writes.
         return Ok(Outcome::Items { count: 0, are_saved });
     }
@@ -89,7 +87,7 @@ async fn expect_new(shared: &Shared, server: &Server, stats: &ServerStats) -> Re
     let config = shared.config.load_full();
     let members = Vec::from_iter(config.servers().map(|(_, member)| Arc::clone(member)));
     let is_used = members.iter().any(|member| member.address == server.address);
-    match is_used || !has_met_elsewhere(&shared.invalidations, &server.address, stats) {
+    match is_used || !shared.invalidations.has_met_elsewhere(&server.address, stats) {
         true => Ok(()),
         false => expect_no_member(shared, server, &members).await,
     }
@@ -118,7 +116,7 @@ pub(super) async fn compare_machines(
     let is_young = |stats: &ServerStats| stats.process.uptime_seconds.unwrap_or(0) < REUSED_WITHIN.as_secs();
     let old = old.filter(|stats| !(past.is_old_taken && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
-    let was_another = |stats: &ServerStats| has_met_elsewhere(&shared.invalidations, &server.address, stats);
+    let was_another = |stats: &ServerStats| shared.invalidations.has_met_elsewhere(&server.address, stats);
     let was_left = past.was_left || is_taken || new.as_ref().is_some_and(was_another);
     let is_like_old = |stats: &ServerStats| {
         old.as_ref()
@@ -138,7 +136,7 @@ pub(super) async fn compare_machines(
         Some(stats) if !stats.counts_items || has_id(&stats) && is_like_old(&stats) => Candidate::Alike,
         Some(_) if is_taken && old.is_some() => Candidate::Foreign,
         Some(stats) if !has_items(shared, &candidate, &stats).await => Candidate::Empty,
-        Some(stats) => match origin(&shared.invalidations, &server.address, &stats) {
+        Some(stats) => match shared.invalidations.origin(&server.address, &stats) {
             Origin::Met if was_left && !has_id(&stats) => Candidate::Left,
             Origin::New if was_left && !has_id(&stats) && old.is_none() => Candidate::Left,
             Origin::Met if !is_like_old(&stats) => Candidate::Own,

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::transition::Server;
 use cluster::{Spread, Weight};
-use control::Pool;
-use control::internal::Deployment;
+use control::{Deployment, Pool};
 pub(super) use coordination::records::REPLICATED;
-pub(super) use coordination::records::internal::{ALL_SERVERS, SCATTERED, special_kind};
+pub(super) use coordination::records::{ALL_SERVERS, SCATTERED, special_kind};
 use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
 use invalidation::ReplicatedPool;
 use serde_json::Value;

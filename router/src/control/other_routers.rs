@@ -2,8 +2,7 @@
 //! does no I/O and reads no clock.
 
 use cluster::transition::addresses;
-use coordination::records::internal::serving;
-use coordination::records::{Routes, Shape, View};
+use coordination::records::{Routes, Shape, View, serving};
 use invalidation::Peers;
 
 use super::error::ChangeError;

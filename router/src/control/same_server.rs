@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordination::contents::Run;
 use futures_util::future::join_all;
-use servers::internal::ServerStats;
+use servers::ServerStats;
 use servers::plain::connection;
 use servers::server::Server;
 use tracing::warn;

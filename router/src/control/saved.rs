@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use coordination::internal::Term;
+use coordination::Term;
 use coordination::records::{DesiredState, Shape, fingerprint};
 use host::disk::{Disk, Files, Survives};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use miss_reason::internal::{Futile, KeyHash, Note, Sample, State, Tick};
+use miss_reason::{Futile, KeyHash, Note, Sample, State, Tick};
 use parking_lot::Mutex;
 use servers::clock;
 

@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use hot_keys::{HotKey, HotKeys, TopKeys};
 use keys::{KeyCounters, Keys};
 use large_keys::{Carried, LargeKeys};
-use miss_reason::internal::{Futile, Tick};
+use miss_reason::{Futile, Tick};
 use misses::MissLog;
 use of_servers::OfServers;
 use parking_lot::Mutex;

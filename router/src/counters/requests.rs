@@ -3,8 +3,8 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use miniature::internal::{Kind, Request};
-use miss_reason::internal::KeyHash;
+use miniature::{Kind, Request};
+use miss_reason::KeyHash;
 use parking_lot::Mutex;
 use servers::clock;
 

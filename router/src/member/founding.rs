@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::member::{Founded, Problem, Stage};
-use control::internal::membership::Refusal;
+use control::membership::Refusal;
 use servers::clock;
 use tracing::info;
 
@@ -57,8 +56,7 @@ impl Membership {
             own.stage = Stage::Joined;
         }
         match survey.check_founding(&own) {
-            Err(Refusal::Problems(_))
-                if force == Force::Yes && !control::internal::membership::is_unproven(&own) => {}
+            Err(Refusal::Problems(_)) if force == Force::Yes && !control::membership::is_unproven(&own) => {}
             checked => checked?,
         }
         if let Some(role) = role {
@@ -72,8 +70,8 @@ impl Membership {
         let servers = [&own].into_iter().chain(survey.partners());
         let servers =
             BTreeSet::from_iter(servers.filter_map(|member| Some(member.server.as_ref()?.name.clone())));
-        Ok(build!(Founded {
-            servers: servers.into_iter().collect()
-        }))
+        Ok(Founded {
+            servers: servers.into_iter().collect(),
+        })
     }
 }

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::member::{Code, Member, Problem, Server, Stage};
-use control::internal::membership::{Choice, Entry, Place, choose};
-use control::internal::role::{Presence, Security};
+use control::membership::{Choice, Entry, Place, choose};
+use control::role::{Presence, Security};
 use host::disk::Disk;
 use service::admin::Token;
 use tokio::sync::watch;
@@ -165,7 +164,7 @@ impl Identity {
         Ok(identity)
     }
 
-    fn survey(&self) -> impl Future<Output = control::internal::membership::Survey> + use<> {
+    fn survey(&self) -> impl Future<Output = control::membership::Survey> + use<> {
         let surveyor = self.surveyor.clone();
         let own = self.own();
         let join = self.wishes.join.clone();
@@ -202,7 +201,7 @@ impl Identity {
         };
         let is_new = stage != Stage::Alone && server.is_some() && saved.place.is_none();
         self.presence.send_replace(Presence {
-            member: build!(Member {
+            member: Member {
                 id: saved.id.clone(),
                 name: name.clone(),
                 admin: self.admin.to_string(),
@@ -211,7 +210,8 @@ impl Identity {
                 server,
                 copies: self.wishes.replicas,
                 problems: Vec::from_iter(is_new.then(|| not_joined(name, ""))),
-            }),
+                ..Default::default()
+            },
             placed_at: saved.place.as_ref().map(|place| place.address.clone()),
             security: Some(self.wishes.security),
             ..Presence::default()

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use admin_api::member::Member;
 use cluster::transition::ResizeRecord;
-use control::internal::membership::{Entry, Survey};
-use control::internal::role::Presence;
+use control::membership::{Entry, Survey};
+use control::role::Presence;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use admin_api::member::{Code, Problem};
 use cluster::transition::{ResizeRecord, addresses};
-use control::internal::membership::{Quorum, Reach, has_half};
+use control::membership::{Quorum, Reach, has_half};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use invalidation::internal::{Majority, READ_LEASE, half_answered_since, polled_servers, set_majority};
+use invalidation::{Majority, READ_LEASE};
 use servers::clock;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -61,14 +61,11 @@ impl Membership {
             };
             let majority = self.check_quorum(&ring, &mut quorum).await;
             let reach = quorum.reach();
-            set_majority(
-                &shared.invalidations,
-                if reach == Reach::Minority {
-                    Majority::Lost
-                } else {
-                    majority
-                },
-            );
+            shared.invalidations.set_majority(if reach == Reach::Minority {
+                Majority::Lost
+            } else {
+                majority
+            });
             if *shared.reach.borrow() != reach && shared.reach.send_replace(reach) == Reach::Minority {
                 info!(event = "minority_ended", "this member serves again");
             }
@@ -83,7 +80,7 @@ impl Membership {
             quorum.on_enough();
             return Majority::NotNeeded;
         }
-        let polled = polled_servers(&self.shared.invalidations);
+        let polled = self.shared.invalidations.polled_servers();
         let answering = polled
             .iter()
             .filter(|(_, answers)| **answers)
@@ -93,7 +90,7 @@ impl Membership {
         // In a large pool, only a few servers are polled.
         let is_quiet = answering.len() == polled.len() && !polled.is_empty() && !self.lacks_a_router();
         let is_excused = self.alone_with.lock().is_some();
-        let answered_since = half_answered_since(&self.shared.invalidations);
+        let answered_since = self.shared.invalidations.half_answered_since();
         let are_recent = answered_since.is_some_and(|since| began < since + POLLS_COUNT_FOR);
         if quorum.reach() == Reach::Enough
             && !is_excused
@@ -136,7 +133,7 @@ impl Membership {
     /// Whether the member has read the others' pending deletes from the servers that have `answered`, and follows the
     /// newest coordinator.
     async fn has_caught_up(&self, answered: &BTreeSet<String>) -> bool {
-        let polled = polled_servers(&self.shared.invalidations);
+        let polled = self.shared.invalidations.polled_servers();
         let Some(role) = &self.shared.role else {
             return false;
         };

@@ -10,7 +10,7 @@ use crate::shared::Shared;
 pub(super) fn process(page: &mut Exposition, shared: &Shared) {
     let process = service::system::own_usage().unwrap_or_default();
     metrics! { page;
-        gauge "router_build_info" by "version" = [(service::internal::version(), 1)], "Always 1. The label has the version of Hearth";
+        gauge "router_build_info" by "version" = [(service::version(), 1)], "Always 1. The label has the version of Hearth";
         gauge "router_uptime_seconds" = shared.settings.started.elapsed().as_secs(), "Time since the start";
         gauge "process_resident_memory_bytes" = process.resident_bytes, "Resident memory";
         counter "process_cpu_seconds_total" = (process.user + process.system).as_secs_f64(), "CPU time, user and system";

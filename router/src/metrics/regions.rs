@@ -1,6 +1,6 @@
 //! Metrics of the deletes for other regions.
 
-use invalidation::internal::RegionStatus;
+use invalidation::RegionStatus;
 use service::exposition::Exposition;
 use service::metrics;
 

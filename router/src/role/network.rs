@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::http::StatusCode;
-use control::internal::role::{Claim, Holdings};
+use control::role::{Claim, Holdings};
 use coordination::http::{Answer, Question, Servers};
-use coordination::internal::peer_of_term;
+use coordination::peer_of_term;
 use coordination::store::{Store, StoreError};
 use serde_json::json;
 use service::admin::Token;

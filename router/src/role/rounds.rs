@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::build;
 use admin_api::coordinator::{self as api, How};
-use control::internal::role::{
+use control::role::{
     self, ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Promotion, Report, Standing, Step,
 };
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use invalidation::internal::read_bulletin;
 use servers::clock;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::warn;
@@ -99,7 +97,7 @@ impl Role {
             }
         };
         let servers = self.state.lock().possible_servers.clone();
-        let read = |server| timeout(ASK_MAX, read_bulletin(&ledger, &self.setup.prefix, server));
+        let read = |server| timeout(ASK_MAX, ledger.read_bulletin(&self.setup.prefix, server));
         let items = join_all(servers.iter().map(|server| read(server))).await;
         let mut state = self.state.lock();
         let now = clock::now();
@@ -399,7 +397,7 @@ impl Role {
                     .map(|answer| answer.report.name.clone()),
             );
         }
-        let mut result = build!(api::Promotion {
+        let mut result = api::Promotion {
             how: match how {
                 Promotion::Unchanged => How::Unchanged,
                 Promotion::HandOver(_) => How::HandOver,
@@ -410,7 +408,8 @@ impl Role {
             former: me.claim.as_ref().map(described),
             unreachable: failed.into_iter().map(|(address, _)| address).collect(),
             still_following: still_following.into_iter().collect(),
-        });
+            ..Default::default()
+        };
         if how != Promotion::Unchanged && force != Force::DryRun {
             self.expect_writable(&mut written).await?;
             match (how, force) {

@@ -43,7 +43,7 @@ impl Seal {
 
 #[cfg(test)]
 mod tests {
-    use control::internal::role::Post;
+    use control::role::Post;
 
     use super::{Seal, Token};
 

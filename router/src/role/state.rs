@@ -6,18 +6,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use admin_api::build;
 use admin_api::coordinator as api;
-use control::internal::Predecessors;
-use control::internal::role::{
-    self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing,
-};
-use coordination::internal::{TableFile, Term};
+use control::Predecessors;
+use control::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing};
 use coordination::records::{PoolRecord, View, fingerprint};
 use coordination::store::{Revision, Store};
+use coordination::{TableFile, Term};
 use host::disk::Disk;
-use invalidation::Ledger;
-use invalidation::internal::Bulletin;
+use invalidation::{Bulletin, Ledger};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use servers::clock;
@@ -149,13 +145,13 @@ pub(super) fn digest(claim: &Claim) -> String {
 }
 
 pub(super) fn described(claim: &Claim) -> api::Coordinator {
-    build!(api::Coordinator {
+    api::Coordinator {
         cluster_id: claim.term.origin.id.clone(),
         term: claim.term.number,
         router: claim.router.clone(),
         name: claim.name.clone(),
         address: claim.address.clone(),
-    })
+    }
 }
 
 impl Role {
@@ -343,7 +339,7 @@ impl Role {
                 self.wake.notify_one();
             }
         }
-        build!(api::Role {
+        api::Role {
             signed: self.seal.close(&report).unwrap_or_default(),
             coordinator: report.claim.as_ref().map(described),
             is_coordinator: report.is_coordinator(),
@@ -352,7 +348,7 @@ impl Role {
             router: report.router,
             name: report.name,
             address: report.address,
-        })
+        }
     }
 
     pub(crate) fn coordinator(&self) -> Option<api::Coordinator> {
@@ -379,7 +375,7 @@ impl Role {
         let mut state = self.state.lock();
         let (router, at) = state.deposed.as_ref()?;
         let since = clock::now().saturating_duration_since(*at);
-        control::internal::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
+        control::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
     }
 
     /// Whether this process has begun `line` without a witness, and no router has followed it.

@@ -12,7 +12,7 @@ use cache_node::simulated::{Connection, Process, Saved, Served, Snapshot};
 use host::simulation::{Listener, Machine, Stream, elapsed};
 use host::{clock, random};
 use protocol::UnixSeconds;
-use protocol::internal::stage::{LEASE_TTL, STAT_STAGES};
+use protocol::stage::{LEASE_TTL, STAT_STAGES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use control::internal::role::{Claim, Holdings};
+use control::role::{Claim, Holdings};
 use coordination::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 use host::simulation::{Listener, Machine, Stream, connect};
 use parking_lot::Mutex;

@@ -7,11 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::member::{Member, Server};
 use async_trait::async_trait;
 use cache_node::simulated::Saved;
-use control::internal::membership::Interfaces;
+use control::membership::Interfaces;
 use host::simulation::{Machine, connect};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -70,7 +69,7 @@ impl MemberStart {
             admin_port: coordinator::PORT,
             state: state.to_owned(),
             replicas: 2,
-            security: control::internal::role::Security::default(),
+            security: control::role::Security::default(),
         };
         let disk = host::disk::Disk::start().map_err(|error| error.to_string())?;
         disk.files().create_folder(state).or_else(|error| {
@@ -80,10 +79,11 @@ impl MemberStart {
                 .map_err(|_missing| error.to_string())
         })?;
         let mut identity = Identity::find_with(wishes, surveyor, |_| {}).await?;
-        identity.describe(Some(build!(Server {
+        identity.describe(Some(Server {
             address: format!("{ip}:{SERVER_PORT}"),
-            zone: self.name.clone()
-        })));
+            zone: self.name.clone(),
+            ..Default::default()
+        }));
         line.options.config = None;
         line.options.zone = Some(OwnZone::Named(self.name));
         identity.configure(&mut line.options).await;

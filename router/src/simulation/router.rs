@@ -13,7 +13,7 @@ use coordination::records::Addresses;
 use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
-use protocol::internal::stage::LEASE_TTL;
+use protocol::stage::LEASE_TTL;
 use serde_json::{Value, json};
 use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fmt;
 
 use host::simulation::Dice;
-use protocol::internal::stage::Answer;
+use protocol::stage::Answer;
 
 /// Whether the servers of this seed stage writes. Three in four do. The others stand for nodes with `-M` or `-X`.
 pub(super) fn are_in_seed(seed: u64) -> bool {

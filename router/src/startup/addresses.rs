@@ -13,7 +13,7 @@ pub(super) fn reachable(bound: Addresses, config: &Config, host: &str) -> Addres
     let own_ip = std::cell::LazyCell::new(|| {
         let is_public = |ip: &IpAddr| !ip.is_loopback();
         let named = || {
-            service::internal::ask_system(host)
+            service::ask_system(host)
                 .ok()?
                 .into_iter()
                 .map(|address| address.ip())

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use arc_swap::ArcSwap;
 use cache_node::embedded::Handle;
 use control::Mode;
-use control::internal::membership::Reach;
+use control::membership::Reach;
 use coordination::etcd::Etcd;
 use coordination::own::Own;
 use coordination::records::Addresses;

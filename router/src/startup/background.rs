@@ -108,7 +108,7 @@ impl Background {
             announcer = Some(admin.clone());
             // The coordinator's records have the keys of pending deletes.
             let store = match self.store_routes.has_routes() {
-                true => (self.store_routes).route_layer(from_fn(service::admin::internal::private)),
+                true => (self.store_routes).route_layer(from_fn(service::admin::private)),
                 false => self.store_routes,
             };
             let routes = admin::router(admin)

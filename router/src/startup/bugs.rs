@@ -13,8 +13,7 @@ use servers::clock;
 use super::running::{Running, Signals};
 use crate::args::Options;
 use crate::route::engine::task::TaskContext;
-use crate::route::engine::{Answer, Blueprint, Explanation, Handle};
-use crate::route::engine::{Route, RouteContext, Step, Tried};
+use crate::route::engine::{Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, Tried};
 use crate::route::tree::Config;
 use crate::wire::request::{OwnedRequest, RequestRef};
 use crate::worker::{Control, config_barrier};
@@ -76,7 +75,7 @@ impl Router {
             "16",
         ];
         let options = Options::read(args).expect("good arguments");
-        let router = Self(super::start(options.into(), Signals::Ignore, None).expect("it starts"));
+        let router = Self(super::start(options.for_embedding(), Signals::Ignore, None).expect("it starts"));
         router.configure(|good| {
             Blueprint::new(crate::route::engine::Effect::to(&good), move |builder| {
                 Rc::new(Faulty(builder.once(&good)))

@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use coordination::etcd::{Etcd, Login};
 use coordination::http::Secured;
-use coordination::internal::routes_by_term;
 use coordination::kubernetes::Kubernetes;
 use coordination::kubernetes::api::{Api, own_namespace};
 use coordination::own::served;
+use coordination::routes_by_term;
 use coordination::store::Store;
 use discovery::members::Gossip;
 use discovery::{Resolver, Sources};
 use host::disk::Disk;
 use invalidation::Ledger;
-use invalidation::internal::set_bulletin;
 use servers::tls::{ServerFiles, Tls};
 use service::admin::{Access, Token};
 
@@ -120,7 +119,7 @@ pub(crate) fn among_routers(
         disk: Disk::start().map_err(StartError::Thread)?,
         directory: options.spool.clone(),
     });
-    set_bulletin(ledger, Arc::clone(&role) as _);
+    ledger.set_bulletin(Arc::clone(&role) as _);
     Ok(Coordination {
         store: Some(role.store()),
         role: Some(role),

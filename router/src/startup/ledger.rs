@@ -3,8 +3,7 @@
 use std::sync::{Arc, mpsc};
 
 use host::disk::Disk;
-use invalidation::internal::{Lifetime, open_at};
-use invalidation::{BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys};
+use invalidation::{BacklogConfig, Ledger, LedgerConfig, Lifetime, Marks, Membership, OwnKeys};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
@@ -36,7 +35,6 @@ pub(crate) fn open(
         limits,
         own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
         tls: settings.tls.clone(),
-        sync: options.spool_sync,
         folder: options.spool.clone(),
         disk: disk.clone(),
     };
@@ -45,7 +43,7 @@ pub(crate) fn open(
         StateSource::Throwaway => Lifetime::Throwaway,
         _ => Lifetime::Lasting,
     };
-    Ok(open_at(config, is_in_cluster.then_some(home), lifetime)?)
+    Ok(Ledger::open_at(config, is_in_cluster.then_some(home), lifetime)?)
 }
 
 /// Starts the thread that handles pending deletes, and waits until it has checked once for pending deletes

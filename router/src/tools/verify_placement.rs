@@ -13,7 +13,7 @@ use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::tls::Tls;
-use service::internal::look_up_in_thread;
+use service::look_up_in_thread;
 use tokio::time::timeout;
 
 use crate::args::Options;

@@ -23,10 +23,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use client::Pipeline;
 use invalidation::{Ending, FIRST_CONTACT_MAX, Ledger, NamedConnection, ServerBacklog};
+use servers::authentication;
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{self, Change, Health, Outcome};
-use servers::internal::authentication;
 use servers::server::Server;
 use servers::tls::Tls;
 use tracing::{debug, warn};
@@ -68,7 +68,7 @@ pub(super) const REPLY_LEN_BYTES: usize = 1024 * 1024 * 1024;
 /// Reports the keys of writes that may still reach the server.
 pub(super) fn note_timed_out(named: &mut NamedConnection, keys: Vec<Arc<[u8]>>, route_deletes: bool) {
     if route_deletes {
-        invalidation::internal::step_timed_out(named, keys);
+        named.step_timed_out(keys);
     } else {
         named.timed_out(keys);
     }
@@ -307,7 +307,7 @@ impl ServerConnection {
 
     /// Counts a timeout in a silence. One is enough if it was the long default, and the server answers no other worker.
     pub(super) fn count_timeout(&mut self) -> Change {
-        let replied_at = Micros(invalidation::internal::reply_times(&self.account).replied_at_us());
+        let replied_at = Micros(self.account.reply_times().replied_at_us());
         let is_long = self.short_timeout < self.destination.server_timeout;
         match is_long && self.has_default_tko && replied_at.after(self.short_timeout).0 <= clock::micros() {
             true => self.health.fail(),

@@ -27,7 +27,7 @@ impl PendingRequest {
 pub(super) fn note(named: &mut NamedConnection, asked: &PendingRequest, kind: Kind) {
     if asked.may_land_late() {
         if kind == Kind::NotStored && Fate::of(asked.op, Event::NotStoredLate) == Fate::Forgotten {
-            invalidation::internal::withdraw_oldest(named);
+            named.withdraw_oldest();
         }
         named.answered_late();
     }

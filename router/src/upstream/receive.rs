@@ -4,13 +4,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use client::internal::{FirstValues, split_reply};
-use client::{ParsedReply, ValueAt, without_placeholders};
+use client::{FirstValues, ParsedReply, ValueAt, split_reply, without_placeholders};
 use invalidation::NamedConnection;
+use servers::authentication;
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
 use servers::health::tko::{Change, Outcome};
-use servers::internal::authentication;
 use tracing::debug;
 
 use super::connection::{ConnectionState, FULL, ServerConnection, UNAUTHENTICATED};
@@ -259,7 +258,7 @@ impl ServerConnection {
 
     #[cold]
     fn sample(&mut self, took_us: u64, now: Micros) {
-        invalidation::internal::reply_times(&self.account).note(took_us, clock::micros());
+        self.account.reply_times().note(took_us, clock::micros());
         if u128::from(took_us) > self.destination.server_timeout.as_micros() {
             self.window.note_overload();
         }
@@ -332,7 +331,7 @@ impl ServerConnection {
             && asked.op == Op::Add
             // A write to replicas keeps its item at the other owners.
             && !matches!(asked.to, ReplyTo::Task { .. })
-            && invalidation::internal::has_pending_delete(&self.ledger, &self.destination, key)
+            && self.ledger.has_pending_delete( &self.destination, key)
             && !host::without(host::Rule::DeletedAddsFail)
         {
             self.refused_key.extend_from_slice(key);

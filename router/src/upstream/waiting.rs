@@ -106,18 +106,14 @@ impl ServerConnection {
     /// Whether the request that begins at `start` of the send buffer names the lease of a key, or its line.
     pub(crate) fn is_for_key_lease(&self, start: usize) -> bool {
         let mut words = self.out[start..].splitn(2, |byte| *byte == b' ');
-        words.nth(1).is_some_and(invalidation::internal::is_key_lease)
+        words.nth(1).is_some_and(invalidation::is_key_lease)
     }
 
     /// Whether a store would take the place of a get: the server answers, but not as many requests as it gets.
     pub(crate) fn lacks_time(&self, now: Micros) -> bool {
         let is_answering = now < self.progress_at.after(self.short_timeout / 2);
         // The queue of one thread may be empty for a moment, while those of the others are not.
-        let is_crowded = || {
-            invalidation::internal::client_queues(&self.account)
-                .portion()
-                .is_some()
-        };
+        let is_crowded = || self.account.client_queues().portion().is_some();
         let has_queue = self.has_waiting() || !self.flight.is_empty() && is_crowded();
         has_queue && is_answering && !self.window.is_filled_by_replies()
     }
@@ -195,9 +191,8 @@ impl ServerConnection {
         if !self.has_pending_deletes() || asked.op.ignores_item() {
             return true;
         }
-        let may_read = |key: &[u8]| {
-            invalidation::internal::is_key_lease(key) || self.ledger.may_read(&self.destination, key)
-        };
+        let may_read =
+            |key: &[u8]| invalidation::is_key_lease(key) || self.ledger.may_read(&self.destination, key);
         match protocol::request(wire) {
             Some(protocol::Request::Get(get)) => get.keys.into_iter().all(|key| may_read(key.as_bytes())),
             request => (request.as_ref().and_then(KeyRequest::of))
@@ -261,7 +256,8 @@ impl ServerConnection {
             true => REPLICA_QUEUEING_MAX.min(target / 2),
             false => target / 2,
         });
-        invalidation::internal::client_queues(&self.account)
+        self.account
+            .client_queues()
             .note(self.window.limit_bytes() * self.peers, target / 2);
         let timeout = self.destination.server_timeout;
         let longest = timeout.saturating_mul(SENDING_TIMEOUTS);

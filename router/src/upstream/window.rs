@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use servers::internal::own_window::REQUEST_BYTES;
+use servers::own_window::REQUEST_BYTES;
 
 /// The time of such a request alone shows how far away the server is. A larger one also takes time to be carried.
 const SMALL_BYTES: u32 = 32 << 10;

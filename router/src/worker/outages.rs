@@ -3,8 +3,6 @@
 //! The other machines were probably well meanwhile. So requests wait for the lease, and the worker trusts nothing that it
 //! has concluded about their servers during the gap.
 
-use invalidation::internal::last_gap_end;
-
 use super::core::Core;
 use crate::route::engine::renewal::renewal_deadline;
 use crate::upstream::ServerConnection;
@@ -23,7 +21,7 @@ impl Core {
             }
             return;
         }
-        let gap_end_us = last_gap_end(ledger);
+        let gap_end_us = ledger.last_gap_end();
         if std::mem::replace(&mut self.gap_end_us, gap_end_us) != gap_end_us {
             // A write that skipped a server which is still marked down would leave its only replica on this machine.
             self.for_servers(|upstream, now| upstream.order(AdminState::Up, now));
@@ -42,7 +40,7 @@ impl Core {
         self.lease_until <= self.now
     }
 
-    /// Leaves the pending deletes for a member's replicas to their route, which [holds](invalidation::internal::KeyHold)
+    /// Leaves the pending deletes for a member's replicas to their route, which [holds](invalidation::KeyHold)
     /// a key first. Requests of earlier routes may rely on the connections for that.
     pub(super) fn leave_deletes_to_routes(&mut self, has_old_requests: bool) {
         let worker = &self.calls.worker;

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use invalidation::ServerBacklog;
-use invalidation::internal::lease_end;
 use servers::clock::Micros;
 
 use super::core::{Core, GAP_MIN_MICROS};
@@ -132,7 +131,7 @@ impl Core {
         let gap_us = (self.began_micros + last_ran.0 + 1)..=self.now_us();
         let mut servers = Vec::new();
         for (_, upstream) in self.servers.iter() {
-            if gap_us.contains(&lease_end(&upstream.account)) {
+            if gap_us.contains(&upstream.account.lease_end_us()) {
                 servers.push(Arc::clone(&upstream.account));
             }
         }

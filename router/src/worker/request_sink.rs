@@ -6,9 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use client::{ParsedReply, ValueAt};
-use invalidation::AckOutcome;
-use invalidation::internal::{Overwrite, is_key_lease, may_be_stale};
-use invalidation::{Entries, Ledger};
+use invalidation::{AckOutcome, Entries, Ledger, Overwrite, is_key_lease};
 use servers::server::FailureReply;
 
 use super::core::Core;
@@ -417,7 +415,10 @@ impl Core {
             && upstream.has_pending_deletes()
             && !self.config.has_replicated_pools()
             && request.has_condition()
-            && may_be_stale(&self.shared.invalidations, &upstream.destination, request.key)
+            && self
+                .shared
+                .invalidations
+                .may_be_stale(&upstream.destination, request.key)
         {
             upstream.counters.requests.add(1);
             upstream.counters.errors.count(UpstreamError::Enqueued);

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use invalidation::ServerBacklog;
-use invalidation::internal::has_room_for;
 use invalidation::own_items::is_own_name;
 use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
@@ -162,7 +161,7 @@ impl Core {
         (to, quiet): (ReplyTo, bool),
     ) -> bool {
         let ledger = &self.shared.invalidations;
-        if !(way.places().iter()).all(|(server, key)| has_room_for(ledger, server, key)) {
+        if !(way.places().iter()).all(|(server, key)| ledger.has_room_for(server, key)) {
             return false;
         }
         self.common.writes.refused.forget(&self.clean_up.name_of(request));

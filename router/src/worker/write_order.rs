@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use invalidation::internal::{Doubt, reply_times};
+use invalidation::Doubt;
 use servers::server::{FailureReply, Server};
 
 use super::core::Core;
@@ -183,7 +183,7 @@ impl Core {
     #[cold]
     fn way_behind_others(&self, ticket: Ticket, request: &RequestRef<'_>) -> Option<Box<Explanation>> {
         let way = self.clean_up.way_of(request);
-        let usual_us = |server| reply_times(&self.shared.invalidations.replica(server)).usual_us();
+        let usual_us = |server| self.shared.invalidations.replica(server).reply_times().usual_us();
         let usual_us = way.servers().iter().map(|server| usual_us(server)).max();
         let stage = self.common.writes.open.expect(ticket, usual_us.unwrap_or(0));
         (stage == Stage::Waiting && !host::without(host::Rule::WritesKeepTheirOrder)).then(|| Box::new(way))

@@ -5,7 +5,6 @@ use std::process::Command;
 
 /// A page after its scripts have run for 5 s of the browser's virtual time.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Rendered {
     pub html: String,
     /// What the page has written to the console, including the browser's errors.

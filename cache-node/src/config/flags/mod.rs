@@ -35,9 +35,6 @@ pub enum Invocation {
     Print(String),
     /// `--check-config`: open every file and port that a start opens, and report errors.
     Check(Box<Config>),
-    /// Deprecated: the configuration check found no error. [`parse_args`] now returns [`Self::Check`] instead.
-    #[deprecated(note = "match `Invocation::Check`")]
-    Checked,
 }
 
 /// Whether the node runs in the background (`-d`).
@@ -301,7 +298,7 @@ Example: -o idle_timeout=600,no_maxconns_fast";
 const LICENSE: &str = env!("CARGO_PKG_LICENSE");
 
 static VERSION: LazyLock<String> =
-    LazyLock::new(|| format!("{} (speaks as memcached 1.6.40)", service::internal::version()));
+    LazyLock::new(|| format!("{} (speaks as memcached 1.6.40)", service::version()));
 
 /// Builds the clap command, and removes the empty lines between the paragraphs of each option in `--help`.
 fn command() -> Command {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use cluster::selection::Selection;
-use protocol::internal::stage::{Answer, StagedItem, Step, VALUE_MAX_BYTES, id_of};
+use protocol::stage::{Answer, StagedItem, Step, VALUE_MAX_BYTES, id_of};
 use tempfile::TempDir;
 
 use super::Talk;

@@ -10,10 +10,10 @@ mod stage;
 
 use bytes::BytesMut;
 use login::text::{self, Attempt};
-use miss_reason::internal::Futile;
+use miss_reason::Futile;
 use protocol::encode::response as reply;
-use protocol::internal::stage::is_step;
 use protocol::meta::KeyScratch;
+use protocol::stage::is_step;
 use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step};
 use tracing::{Level, enabled, trace};
 

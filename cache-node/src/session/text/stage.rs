@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use protocol::encode::response as reply;
-use protocol::internal::stage::{Answer, StagedItem, Step};
 use protocol::meta::{self as asked, KeyScratch};
+use protocol::stage::{Answer, StagedItem, Step};
 use protocol::{CLAIM_FLAGS, Request};
 
 use super::classic::{arith_of, put_of, status_line};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use eviction::Queue;
-use protocol::internal::stage::{LEASE_MIN, VALUE_MAX_BYTES};
+use protocol::stage::{LEASE_MIN, VALUE_MAX_BYTES};
 
 use super::{Item, ItemValue, Shard, Source, Value, item};
 use crate::staged_command::StagedCommand;

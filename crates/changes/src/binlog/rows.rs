@@ -83,7 +83,6 @@ pub type Answers = HashMap<String, String>;
 
 /// The rows of an event, and what they lack.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Decoded {
     /// The changed rows.
     pub changes: Vec<Change>,

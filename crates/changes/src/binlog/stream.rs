@@ -10,7 +10,6 @@ const START_BYTES: usize = 1 << 17;
 
 /// Whether more pieces of an event follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Piece {
     /// The event goes on in the next piece.
     More,
@@ -20,7 +19,6 @@ pub enum Piece {
 
 /// What [`Decoder::pull`] has found.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Next {
     /// The next event. Those of a compressed transaction all have the position of its end.
     Event(Header, Event),

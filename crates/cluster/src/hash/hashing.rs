@@ -11,7 +11,6 @@ use super::topology::Topology;
 /// What a pool does to a key before its [`Placement`] sees it. The default does nothing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Hashing {
     /// Bytes that are hashed behind the key.
     pub salt: Vec<u8>,

@@ -46,7 +46,6 @@ impl UnknownHash {
 /// [`Topology::checksum`](crate::Topology::checksum) relies on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub enum HashKind {
     /// `rendezvous`, the default: highest random weight hashing by server name. Adding or removing a server
     /// moves only that server's keys, and weights are exact. A lookup costs a few nanoseconds per server.
@@ -123,23 +122,6 @@ pub(crate) const RING_POINTS: u32 = 160;
 const POINTS_MAX: u32 = 10_000;
 
 impl HashKind {
-    /// Every name, without options.
-    #[deprecated(note = "use `HashKind::names`")]
-    pub const NAMES: &[&str] = &{
-        let mut names = [""; Self::FORMS.len()];
-        let mut index = 0;
-        while index < names.len() {
-            let form = Self::FORMS[index];
-            let mut end = 0;
-            while end < form.len() && form.as_bytes()[end] != b'[' {
-                end += 1;
-            }
-            names[index] = form.split_at(end).0;
-            index += 1;
-        }
-        names
-    };
-
     /// Every name, with the options it takes.
     pub const FORMS: &[&str] = &[
         "rendezvous",

@@ -14,7 +14,6 @@ const CONSISTENT_SLOTS: u32 = 1024;
 
 /// The placement scheme of a client that is written in or for PHP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum PhpClient {
     /// `mediawiki`: MediaWiki's own client, `CACHE_MEMCACHED`. 31 bits of MD5 modulo the servers, each listed as often
     /// as its weight says.

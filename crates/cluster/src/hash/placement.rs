@@ -132,11 +132,6 @@ impl Placement {
         }
     }
 
-    /// The name of the server that owns `key`.
-    pub fn owner_name(&self, key: &[u8]) -> &str {
-        &self.names[self.owner(key)]
-    }
-
     /// The servers' names, in list order.
     pub fn names(&self) -> &[Box<str>] {
         &self.names

@@ -23,7 +23,6 @@ const WEIGHTED_TRIES: u64 = 32;
 
 /// Upper estimates. A step takes a few nanoseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cost {
     /// The memory of the tables of the rings.
     pub table_bytes: u64,

@@ -19,10 +19,7 @@ use crate::hash::placement::Placement;
 use crate::hash::topology::Topology;
 use crate::server::{Server, Weight};
 
-#[doc(hidden)]
-pub mod internal {
-    pub use super::cost::Cost;
-}
+pub use cost::Cost;
 
 /// The most places in the list of one ring. It bounds the memory that a selection can ask for.
 const SLOTS_MAX: usize = 1 << 16;
@@ -30,7 +27,6 @@ const SLOTS_MAX: usize = 1 << 16;
 /// The description of a set of keys.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum Selection {
     /// The keys that are in each of the sets. Without a set, these are all keys.
     All(Vec<Self>),

@@ -189,7 +189,6 @@ fn address_taken(own: &Member, here: &Listed) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use admin_api::build;
 
     use super::*;
     use crate::role::{Presence, Report, Standing};
@@ -199,15 +198,17 @@ mod tests {
         let [name, id, server, address] = Vec::from_iter(text.split(['/', ':', '=']))[..] else {
             panic!("{text}");
         };
-        build!(Member {
+        Member {
             name: name.to_owned(),
             id: id.to_owned(),
-            server: Some(build!(Server {
+            server: Some(Server {
                 name: server.to_owned(),
                 address: address.to_owned(),
                 zone: name.to_owned(),
-            })),
-        })
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
     }
 
     /// A member, and after `<` the address of its place, if it reports one.

@@ -352,7 +352,6 @@ fn port_of(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use admin_api::build;
     use admin_api::member::Server;
 
     use super::*;
@@ -362,7 +361,7 @@ mod tests {
     fn member(number: usize, words: &str) -> Member {
         let has = |word: &str| words.split('+').any(|given| given == word);
         let cluster = ["one", "two"].into_iter().find(|name| has(name));
-        build!(Member {
+        Member {
             name: format!("web{}", if has("namesake") { 0 } else { number }),
             admin: format!(
                 "10.0.0.{}:9311",
@@ -380,12 +379,14 @@ mod tests {
                 None => Stage::Waiting,
             },
             cluster: cluster.map(str::to_owned),
-            server: (!has("router")).then(|| build!(Server {
-                address: format!("10.0.0.{number}:11212")
-            })),
+            server: (!has("router")).then(|| Server {
+                address: format!("10.0.0.{number}:11212"),
+                ..Default::default()
+            }),
             copies: if has("copies") { 3 } else { 2 },
             is_founding: has("founding"),
-        })
+            ..Default::default()
+        }
     }
 
     fn asked(number: usize, words: &str) -> Asked {

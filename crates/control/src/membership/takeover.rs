@@ -66,11 +66,10 @@ pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook 
 
 #[cfg(test)]
 mod tests {
-    use admin_api::build;
     use admin_api::member::{self, Member};
     use cluster::Weight;
     use cluster::transition::Server;
-    use coordination::internal::Origin;
+    use coordination::Origin;
 
     use super::*;
     use crate::role::tests::report;
@@ -90,12 +89,14 @@ mod tests {
             Some(founding(&report("a", None, Standing::Stranded), origin))
         };
         let presence = Presence {
-            member: build!(Member {
+            member: Member {
                 name: name.to_owned(),
-                server: Some(build!(member::Server {
-                    address: name.to_owned()
-                }))
-            }),
+                server: Some(member::Server {
+                    address: name.to_owned(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            },
             may_lead: !has("+unfit"),
             has_majority: !has("+lonely"),
             unheard_ms: if has("+paused") { 2000 } else { 10_000 },

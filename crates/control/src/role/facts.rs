@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_api::member::Member;
-use coordination::internal::Term;
+use coordination::Term;
 use serde::{Deserialize, Serialize};
 
 /// The most addresses of routers, and of servers, in one report or item.

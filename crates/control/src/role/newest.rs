@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use coordination::internal::{LINE, Origin, Term, line_of};
 use coordination::own::table::Table;
 use coordination::records::PoolRecord;
 use coordination::store::{Revision, SESSION_TTL, SessionId, Snapshot, Swap};
+use coordination::{LINE, Origin, Term, line_of};
 use serde::{Deserialize, Serialize};
 
 /// The records that one router has.

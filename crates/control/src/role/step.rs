@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordination::internal::{Origin, Term};
+use coordination::{Origin, Term};
 
 use super::facts::{ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, PostFormat, Report, Standing};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use cluster::Weight;
 use cluster::transition::{ResizeRecord, Server};
-use coordination::internal::{Origin, Term, line_of};
 use coordination::own::table::Table;
 use coordination::records::{PoolRecord, View};
 use coordination::store::{Record, Snapshot};
+use coordination::{Origin, Term, line_of};
 
 use super::*;
 use Standing::{Alone, Coordinator, Follower, Stranded};

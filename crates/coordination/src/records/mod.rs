@@ -12,6 +12,8 @@
 //!
 //! The crate `invalidation` keeps its own records under the same prefix.
 
+mod router_state;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -23,9 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
-use router_state::Standing;
+pub use router_state::{Cause, Causes, RouterState, Standing, Wait};
 
-#[doc(hidden)]
 pub use DesiredState as Want;
 
 /// The servers that a pool should have next. The record is deleted when the pool has them.
@@ -73,9 +74,10 @@ pub const ENTRIES: &str = "servers/all";
 /// The value that a pool record has instead of a hash scheme name if the pool is replicated.
 pub const REPLICATED: &str = "replicated";
 
-#[doc(hidden)]
-pub mod internal;
-mod router_state;
+/// Stands in place of the hash of a pool whose servers all get every write, and which no router keeps equal.
+pub const ALL_SERVERS: &str = "all servers";
+/// Stands in place of the hash of a pool whose keys lie by no single rule. Its servers change without copying.
+pub const SCATTERED: &str = "scattered";
 
 /// The record of one pool: its servers, the phase of a change, and what a restart must know to continue it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -144,13 +146,13 @@ impl PoolRecord {
     /// Whether a key has several owners, before or after the change that is in progress.
     pub fn has_copies(&self) -> bool {
         let has_several = self.spread.copies > 1 || self.old_spread.copies > 1;
-        self.is_replicated() || has_several && self.hash != internal::SCATTERED
+        self.is_replicated() || has_several && self.hash != SCATTERED
     }
 
     /// Converts the record to another kind of pool, such as a replicated one, to match the `hash` and
     /// `copies` of new routes. `None` if the pool's kind is unchanged.
     pub fn of_other_kind(&self, hash: &str, replicas: usize) -> Option<Self> {
-        if internal::special_kind(&self.hash) == internal::special_kind(hash) {
+        if special_kind(&self.hash) == special_kind(hash) {
             return None;
         }
         let mut other = self.clone();
@@ -577,4 +579,27 @@ pub enum OnPartition {
     Serve,
     /// Answer gets with misses and refuse writes after 4 s, so that clients read no stale values then.
     Miss,
+}
+
+/// The kind of pool that a record with this `hash` has. `None` for a pool with one ring.
+pub fn special_kind(hash: &str) -> Option<&str> {
+    [REPLICATED, ALL_SERVERS, SCATTERED]
+        .contains(&hash)
+        .then_some(hash)
+}
+
+/// The causes of [`View::delays`].
+pub fn causes(view: &View) -> Causes {
+    let leader = view
+        .leader()
+        .map(|id| RouterState::from(&view.routers[id].record));
+    let waits = leader.into_iter().flat_map(|leader| leader.waits);
+    waits
+        .filter_map(|wait| Some((wait.delay.why, wait.cause?)))
+        .collect()
+}
+
+/// The routers that route by the records, and have a session.
+pub fn serving(view: &View) -> impl Iterator<Item = &Router> {
+    (view.routers()).filter(|router| Standing::of(router) != Standing::Joining && view.is_alive(router))
 }

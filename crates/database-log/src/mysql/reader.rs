@@ -184,7 +184,7 @@ impl<'r> Reader<'r> {
                     Next::Event(header, event) => self.follow(&header, event, tracker).await?,
                     Next::Unreadable(header) => self.skip(header, tracker).await?,
                     // A large transaction must not hold up the tasks beside the reader.
-                    _ => yield_now().await,
+                    Next::Busy => yield_now().await,
                 }
             }
         }

@@ -37,7 +37,7 @@ impl File {
     pub(super) fn write(&mut self, survives: Survives, change: impl FnOnce(&mut Vec<u8>)) {
         match survives {
             Survives::PowerFailure => self.synced = None,
-            _ => drop(self.synced.get_or_insert_with(|| self.bytes.clone())),
+            Survives::ProcessCrash => drop(self.synced.get_or_insert_with(|| self.bytes.clone())),
         }
         change(&mut self.bytes);
     }

@@ -184,7 +184,6 @@ impl GutterKeys {
     }
 
     /// Up to `most` keys behind `after` that `route` has written, each with its [way](GutterWrite::set_way).
-    #[doc(hidden)]
     pub fn of_route(
         &self,
         route: u64,
@@ -228,7 +227,6 @@ impl GutterKeys {
 
 impl GutterWrite<'_> {
     /// Notes what the route needs besides the key, in order to find the value again. It is not saved.
-    #[doc(hidden)]
     pub fn set_way(&self, way: Box<[u8]>) {
         if let Some(entry) = self.keys.state.lock().keys.get_mut(self.key) {
             entry.way = way;

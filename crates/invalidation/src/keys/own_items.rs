@@ -34,7 +34,7 @@ pub fn is_routers_item(key: &[u8]) -> bool {
     key.strip_prefix(b"hearth.").is_some_and(|name| {
         matches!(name, b"debts" | b"debts.lock" | b"routers")
             || name.starts_with(b"notices.")
-            || leases::is_key_lease(key)
+            || is_key_lease(key)
             || key == HELLO.as_bytes()
     })
 }
@@ -75,45 +75,41 @@ pub async fn say_hello(connection: &mut Connection) -> io::Result<()> {
     }
 }
 
-pub(crate) mod lasting {
-    /// The name of the item with the notices of the cluster whose records begin with `prefix`.
-    pub(crate) fn notices_of(prefix: &str) -> String {
-        format!("hearth.notices.{:08x}", crc32fast::hash(prefix.as_bytes()))
-    }
-
-    /// The name of the item with the records in force, which stands beside that of the notices.
-    pub(crate) fn in_force_of(notices: &str) -> String {
-        format!("{notices}.in-force")
-    }
-
-    /// The name of the item that names the coordinator.
-    pub(crate) fn coordinator_of(notices: &str) -> String {
-        format!("{notices}.coordinator")
-    }
-
-    /// The names of the items that the routers of this cluster keep on a server without any client.
-    pub fn lasting_names(prefix: &str) -> Vec<String> {
-        let notices = notices_of(prefix);
-        let in_force = in_force_of(&notices);
-        let coordinator = coordinator_of(&notices);
-        vec![
-            "hearth.debts".into(),
-            "hearth.routers".into(),
-            notices,
-            in_force,
-            coordinator,
-        ]
-    }
+/// The name of the item with the notices of the cluster whose records begin with `prefix`.
+pub(crate) fn notices_of(prefix: &str) -> String {
+    format!("hearth.notices.{:08x}", crc32fast::hash(prefix.as_bytes()))
 }
 
-pub(crate) mod leases {
-    /// The name of the item that a router stores while it writes `key`. All routers must agree on it.
-    pub fn lease_of(key: &[u8]) -> String {
-        format!("{}{:016x}", super::LEASE, cluster::spooky64(key))
-    }
+/// The name of the item with the records in force, which stands beside that of the notices.
+pub(crate) fn in_force_of(notices: &str) -> String {
+    format!("{notices}.in-force")
+}
 
-    #[inline]
-    pub fn is_key_lease(key: &[u8]) -> bool {
-        key.starts_with(super::LEASE.as_bytes())
-    }
+/// The name of the item that names the coordinator.
+pub(crate) fn coordinator_of(notices: &str) -> String {
+    format!("{notices}.coordinator")
+}
+
+/// The names of the items that the routers of this cluster keep on a server without any client.
+pub fn lasting_names(prefix: &str) -> Vec<String> {
+    let notices = notices_of(prefix);
+    let in_force = in_force_of(&notices);
+    let coordinator = coordinator_of(&notices);
+    vec![
+        "hearth.debts".into(),
+        "hearth.routers".into(),
+        notices,
+        in_force,
+        coordinator,
+    ]
+}
+
+/// The name of the item that a router stores while it writes `key`. All routers must agree on it.
+pub fn lease_of(key: &[u8]) -> String {
+    format!("{}{:016x}", LEASE, cluster::spooky64(key))
+}
+
+#[inline]
+pub fn is_key_lease(key: &[u8]) -> bool {
+    key.starts_with(LEASE.as_bytes())
 }

@@ -1,7 +1,7 @@
 //! Derives a router's read lease from its polls of the item through which routers exchange pending deletes on
 //! the cache servers. This module does no I/O.
 //!
-//! A router serves reads only within one [`LEASE`] of the start of its last poll. An announcement that has
+//! A router serves reads only within one [`READ_LEASE`] of the start of its last poll. An announcement that has
 //! been on the servers for one lease is therefore known to every router that reaches one of them. A failed
 //! poll also renews the lease, as long as another server answers. In a pool with further servers, the
 //! coordinator is enough.
@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-pub(crate) const LEASE: Duration = Duration::from_secs(1);
+pub const READ_LEASE: Duration = Duration::from_secs(1);
 /// If a router has not written its heartbeat to a cache server for this long, other routers may have taken it
 /// for dead.
 pub(crate) const BEAT_GAP_MAX: Duration = Duration::from_secs(3);
@@ -63,7 +63,10 @@ impl Post {
             self.stood = 0;
             self.young.clear();
         }
-        while let Some((version, _)) = self.young.pop_front_if(|(_, written)| *written + LEASE <= began) {
+        while let Some((version, _)) = self
+            .young
+            .pop_front_if(|(_, written)| *written + READ_LEASE <= began)
+        {
             self.stood = version;
         }
         if let Some(version) = wrote {
@@ -124,7 +127,7 @@ pub(crate) fn judge<'a>(
     now: Instant,
 ) -> Verdict {
     let mut verdict = Verdict {
-        lease_until: Some(now + LEASE),
+        lease_until: Some(now + READ_LEASE),
         stored: u64::MAX,
         ..Verdict::default()
     };
@@ -132,7 +135,9 @@ pub(crate) fn judge<'a>(
     let mut is_any_refusing = false;
     for post in posts {
         let latest = post.latest(overdue);
-        verdict.lease_until = verdict.lease_until.min(latest.map(|(began, _)| began + LEASE));
+        verdict.lease_until = verdict
+            .lease_until
+            .min(latest.map(|(began, _)| began + READ_LEASE));
         match latest.map(|(_, outcome)| outcome) {
             Some(Outcome::Failed) => {}
             Some(Outcome::Refused) => is_any_refusing = true,
@@ -140,9 +145,9 @@ pub(crate) fn judge<'a>(
                 known = Some(known.map_or(post.stood, |known| known.min(post.stood)));
                 let stored = post.young.back().map_or(post.stood, |(version, _)| *version);
                 verdict.stored = verdict.stored.min(stored);
-                verdict.is_seen |= post
-                    .line
-                    .is_some_and(|(since, written)| since + 2 * LEASE <= now && now < written + BEAT_GAP_MAX);
+                verdict.is_seen |= post.line.is_some_and(|(since, written)| {
+                    since + 2 * READ_LEASE <= now && now < written + BEAT_GAP_MAX
+                });
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use servers::internal::{ServerStats, is_same_start};
+use servers::{ServerStats, is_same_start};
 
 /// Which program a server runs, as far as its `stats` show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use servers::clock;
-use servers::internal::ReplyTimes;
-use servers::internal::own_window::{ClientQueues, OwnWindow};
+use servers::own_window::{ClientQueues, OwnWindow};
 use servers::server::{Address, Server};
+use servers::{ReplyTimes, clock};
 use tokio::sync::Notify;
 
 use crate::pending::behind::RouterBehind;
@@ -110,14 +109,12 @@ impl ServerBacklog {
     }
 
     /// Whether the server is known to be one of Hearth's routers.
-    #[doc(hidden)]
     #[inline]
     pub fn is_router(&self) -> bool {
         self.router.is_router.load(Ordering::Acquire)
     }
 
     /// Whether the server is a router that has this router as a server, or is this router.
-    #[doc(hidden)]
     pub fn leads_back(&self) -> bool {
         self.router.leads_back.load(Ordering::Acquire)
     }
@@ -127,41 +124,58 @@ impl ServerBacklog {
     pub fn is_readable(&self) -> bool {
         !self.is_behind.load(Ordering::Acquire) && self.has_read_lease()
     }
-}
 
-/// Whether the server's last handshake has shown that it stages writes.
-#[inline]
-pub fn has_stages(server: &ServerBacklog) -> bool {
-    server.has_stages.load(Ordering::Relaxed)
-}
+    /// Whether the server's last handshake has shown that it stages writes.
+    #[inline]
+    pub fn has_stages(&self) -> bool {
+        self.has_stages.load(Ordering::Relaxed)
+    }
 
-/// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that
-/// repeats a delete can still remove a copy. Another router's holds count too, and so does a gap in a member's read lease,
-/// because deletes may have come and gone unseen.
-pub fn is_catching_up(server: &ServerBacklog) -> bool {
-    clock::micros() < server.catches_up_until.load(Ordering::Acquire)
-}
+    /// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that
+    /// repeats a delete can still remove a copy. Another router's holds count too, and so does a gap in a member's read lease,
+    /// because deletes may have come and gone unseen.
+    pub fn is_catching_up(&self) -> bool {
+        clock::micros() < self.catches_up_until.load(Ordering::Acquire)
+    }
 
-/// Whether the server has lately been [catching up](is_catching_up), so that others may have the last copy of an item.
-pub fn may_need_refill(server: &ServerBacklog) -> bool {
-    let until = server.catches_up_until.load(Ordering::Acquire);
-    until > 0 && clock::micros().saturating_sub(until) < REFILLS_US
-}
+    /// Whether the server has lately been [catching up](is_catching_up), so that others may have the last copy of an item.
+    pub fn may_need_refill(&self) -> bool {
+        let until = self.catches_up_until.load(Ordering::Acquire);
+        until > 0 && clock::micros().saturating_sub(until) < REFILLS_US
+    }
 
-/// Whether the server has had pending deletes at any moment of the last `span`.
-pub fn has_had_deletes_within(server: &ServerBacklog, span: Duration) -> bool {
-    let until = server.catches_up_until.load(Ordering::Acquire);
-    let ago = Duration::from_micros((clock::micros() + CATCHES_UP_US).saturating_sub(until));
-    until > 0 && ago <= span
+    /// Whether the server has had pending deletes at any moment of the last `span`.
+    pub fn has_had_deletes_within(&self, span: Duration) -> bool {
+        let until = self.catches_up_until.load(Ordering::Acquire);
+        let ago = Duration::from_micros((clock::micros() + CATCHES_UP_US).saturating_sub(until));
+        until > 0 && ago <= span
+    }
 }
 
 /// How long after the end of a read lease its renewal is still expected.
 pub const RENEWAL_LATE_MAX: Duration = Duration::from_millis(150);
 
-/// Whether the server's read lease has just run out. If one of two servers stalls, that happens shortly before its poll
-/// fails, and the other server renews the lease alone.
-pub fn awaits_renewal(server: &ServerBacklog) -> bool {
-    let until = server.readable_until.load(Ordering::Acquire);
-    let late = clock::micros().checked_sub(until).map(Duration::from_micros);
-    until > 0 && late.is_some_and(|late| late < RENEWAL_LATE_MAX)
+impl ServerBacklog {
+    /// Whether the server's read lease has just run out. If one of two servers stalls, that happens shortly before its poll
+    /// fails, and the other server renews the lease alone.
+    pub fn awaits_renewal(&self) -> bool {
+        let until = self.readable_until.load(Ordering::Acquire);
+        let late = clock::micros().checked_sub(until).map(Duration::from_micros);
+        until > 0 && late.is_some_and(|late| late < RENEWAL_LATE_MAX)
+    }
+
+    /// When the router's read lease for a copy ends, in the microseconds of the clock. 0 if it has none.
+    pub fn lease_end_us(&self) -> u64 {
+        self.readable_until.load(Ordering::Acquire)
+    }
+
+    /// Where the workers note that requests wait for this server.
+    pub fn client_queues(&self) -> &ClientQueues {
+        &self.client_queues
+    }
+
+    /// Where the workers note how long this server takes to reply.
+    pub fn reply_times(&self) -> &ReplyTimes {
+        &self.reply_times
+    }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use crate::notices::polls::LEASE;
+use crate::notices::polls::READ_LEASE;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Majority {
@@ -79,11 +79,13 @@ impl Reached {
             return;
         };
         let has_lease = self.reads_until.is_some_and(|until| now < until);
-        let has_polled = self.two_answered_since.is_some_and(|since| now < since + LEASE);
+        let has_polled = self
+            .two_answered_since
+            .is_some_and(|since| now < since + READ_LEASE);
         if has_lease || has_polled {
             self.reads_until = self.reads_until.max(probed_until);
         }
-        let polled_until = self.half_answered_since.map(|since| since + LEASE);
+        let polled_until = self.half_answered_since.map(|since| since + READ_LEASE);
         self.reads_until = self.reads_until.max(polled_until);
     }
 

@@ -26,7 +26,7 @@ use crate::pending::unanswered::Unanswered;
 
 /// The most keys with timed-out writes that are tracked for one server. Above it, no key is read from the
 /// server until the additional writes are resolved.
-pub(crate) const LATE_KEYS_MAX: usize = 100_000;
+pub const LATE_KEYS_MAX: usize = 100_000;
 /// The size limit of one server's pending deletes by pattern, in bytes. Above it, the server is emptied.
 pub(crate) const PATTERNS_MAX_BYTES: usize = 16 * 1024;
 

@@ -87,7 +87,7 @@ impl Cluster {
     pub(crate) fn is_out_of_touch(&self, now: Instant) -> bool {
         let due = match self.renewed.get() {
             Some(renewed) => renewed + OUT_OF_TOUCH_AFTER,
-            None => self.started + crate::notices::polls::LEASE,
+            None => self.started + crate::notices::polls::READ_LEASE,
         };
         self.has_failed.get() || due <= now
     }

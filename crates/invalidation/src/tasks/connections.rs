@@ -19,10 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use servers::clock;
-use servers::internal::{ServerStats, authentication};
 use servers::plain::{self, Connection};
 use servers::server::Server;
+use servers::{ServerStats, authentication, clock};
 use tokio::time::timeout;
 
 use crate::ledger::Ledger;
@@ -253,7 +252,6 @@ impl NamedConnection {
     }
 
     /// Whether the handshake has shown a `cache-node` or memcached.
-    #[doc(hidden)]
     pub const fn is_to_cache(&self) -> bool {
         self.identity.is_some()
     }
@@ -272,7 +270,6 @@ impl NamedConnection {
 
     /// Whether the server has turned out to be a router after the connection opened. This is true only once, and the
     /// caller must then send `config from`.
-    #[doc(hidden)]
     #[inline]
     pub fn take_lacks_introduction(&mut self) -> bool {
         self.gate.is_router() && !std::mem::replace(&mut self.is_introduced, true)
@@ -339,28 +336,28 @@ impl NamedConnection {
             .for_each(|doubt| doubt.link = link);
         state.refresh(account);
     }
-}
 
-/// Like [`NamedConnection::timed_out`], for the steps of a member's replicated writes. The connection is fenced as usual,
-/// but a key is only in doubt once its write has [deleted it](crate::holds::KeyHold::delete).
-pub fn step_timed_out(connection: &mut NamedConnection, keys: Vec<Arc<[u8]>>) {
-    connection.track(keys, BTreeSet::new());
-}
+    /// Like [`NamedConnection::timed_out`], for the steps of a member's replicated writes. The connection is fenced as usual,
+    /// but a key is only in doubt once its write has [deleted it](crate::holds::KeyHold::delete).
+    pub fn step_timed_out(&mut self, keys: Vec<Arc<[u8]>>) {
+        self.track(keys, BTreeSet::new());
+    }
 
-/// Notes that the oldest unanswered write of a connection has changed nothing, so that it causes no delete. Other writes
-/// of its key still do. Call [`NamedConnection::answered_late`] afterwards.
-pub fn withdraw_oldest(connection: &NamedConnection) {
-    let mut state = connection.ledger.state.lock();
-    let write = state.accounts[connection.gate.number]
-        .doubts
-        .values_mut()
-        .find_map(|doubt| {
-            let (_, last) = doubt.place.filter(|(number, _)| *number == connection.number)?;
-            let later = usize::try_from(last.checked_sub(connection.answered + 1)?).ok()?;
-            doubt.in_order.iter_mut().nth_back(later)
-        });
-    if let Some(write) = write {
-        *write = None;
+    /// Notes that the oldest unanswered write of a connection has changed nothing, so that it causes no delete. Other writes
+    /// of its key still do. Call [`NamedConnection::answered_late`] afterwards.
+    pub fn withdraw_oldest(&self) {
+        let mut state = self.ledger.state.lock();
+        let write = state.accounts[self.gate.number]
+            .doubts
+            .values_mut()
+            .find_map(|doubt| {
+                let (_, last) = doubt.place.filter(|(number, _)| *number == self.number)?;
+                let later = usize::try_from(last.checked_sub(self.answered + 1)?).ok()?;
+                doubt.in_order.iter_mut().nth_back(later)
+            });
+        if let Some(write) = write {
+            *write = None;
+        }
     }
 }
 
@@ -404,7 +401,6 @@ impl Ledger {
     }
 
     /// Whether the server has answered, and is neither a `cache-node` nor memcached.
-    #[doc(hidden)]
     pub fn is_known_proxy(&self, server: &Server) -> bool {
         let state = self.state.lock();
         (state.find(&server.address)).is_some_and(|account| account.kind == Some(Kind::Other))

@@ -5,9 +5,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use servers::clock;
-use servers::internal::ServerStats;
 use servers::server::Address;
+use servers::{ServerStats, clock};
 use tracing::warn;
 
 use crate::keys::backlog::EVERYTHING;
@@ -20,7 +19,6 @@ use crate::pending::unanswered::Unanswered;
 
 /// Where the items of a server come from, as far as this router knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// The cluster has used them, or an earlier or later state of them.
     Met,
@@ -180,22 +178,6 @@ impl Ledger {
         }
     }
 
-    /// Judges a machine with these `stats` that may take the place of the server at `address`. It records nothing.
-    pub fn origin(&self, address: &Address, stats: &BTreeMap<String, String>) -> Origin {
-        origin(self, address, &ServerStats::of(stats))
-    }
-
-    /// Whether the cluster has used the items of a machine with these `stats` at another address than `address`.
-    pub fn has_met_elsewhere(&self, address: &Address, stats: &BTreeMap<String, String>) -> bool {
-        has_met_elsewhere(self, address, &ServerStats::of(stats))
-    }
-
-    /// Whether a `cache-node` with these `stats` has loaded the items that a server of this cluster saved when it
-    /// stopped, and the cluster has not used it since.
-    pub fn has_saved_items(&self, stats: &BTreeMap<String, String>) -> bool {
-        has_saved_items(self, &ServerStats::of(stats))
-    }
-
     /// Lets the server at `to` wait for the timed-out writes of the one at `from`, whose machine it takes over.
     pub fn share_late_writes(&self, from: &Address, to: &Address) {
         let mut state = self.state.lock();
@@ -270,40 +252,41 @@ impl Ledger {
         state.accounts[number].contents.adopt_stranger();
         state.save_doubts();
     }
-}
 
-/// [`Ledger::origin`] for parsed `stats`.
-pub fn origin(ledger: &Ledger, address: &Address, stats: &ServerStats) -> Origin {
-    let state = ledger.state.lock();
-    let Some(seen) = Sighting::read(stats, Some("")) else {
-        return Origin::New;
-    };
-    let verdict = |account: &crate::pending::account::Account| {
-        account.contents.judge(&seen, probe(false, clock::now()))
-    };
-    match state.find(address).and_then(verdict) {
-        _ if has_met(&state, &seen.identity, None) => Origin::Met,
-        Some(Verdict::Continued) | None => Origin::New,
-        Some(Verdict::Older | Verdict::Unknown) => Origin::Unknown,
+    /// Judges a machine with these `stats` that may take the place of the server at `address`. It records nothing.
+    pub fn origin(&self, address: &Address, stats: &ServerStats) -> Origin {
+        let state = self.state.lock();
+        let Some(seen) = Sighting::read(stats, Some("")) else {
+            return Origin::New;
+        };
+        let verdict = |account: &crate::pending::account::Account| {
+            account.contents.judge(&seen, probe(false, clock::now()))
+        };
+        match state.find(address).and_then(verdict) {
+            _ if has_met(&state, &seen.identity, None) => Origin::Met,
+            Some(Verdict::Continued) | None => Origin::New,
+            Some(Verdict::Older | Verdict::Unknown) => Origin::Unknown,
+        }
     }
-}
 
-/// [`Ledger::has_met_elsewhere`] for parsed `stats`.
-pub fn has_met_elsewhere(ledger: &Ledger, address: &Address, stats: &ServerStats) -> bool {
-    let state = ledger.state.lock();
-    let own = state.find(address).map(|account| account.gate.number);
-    Sighting::read(stats, Some("")).is_some_and(|seen| has_met(&state, &seen.identity, own))
-}
+    /// Whether the cluster has used the items of a machine with these `stats` at another address than `address`.
+    pub fn has_met_elsewhere(&self, address: &Address, stats: &ServerStats) -> bool {
+        let state = self.state.lock();
+        let own = state.find(address).map(|account| account.gate.number);
+        Sighting::read(stats, Some("")).is_some_and(|seen| has_met(&state, &seen.identity, own))
+    }
 
-/// [`Ledger::has_saved_items`] for parsed `stats`.
-pub fn has_saved_items(ledger: &Ledger, stats: &ServerStats) -> bool {
-    let state = ledger.state.lock();
-    let saved_by = stats.saved_by.as_ref();
-    let is_saver = |last: &Identity| matches!(last, Identity::Node { run, .. } if Some(run) == saved_by);
-    let own = state
-        .accounts
-        .iter()
-        .filter_map(|account| account.process.as_ref());
-    let mut known = own.chain(state.recorded.values().map(|accepted| &accepted.identity));
-    known.any(is_saver)
+    /// Whether a `cache-node` with these `stats` has loaded the items that a server of this cluster saved when it
+    /// stopped, and the cluster has not used it since.
+    pub fn has_saved_items(&self, stats: &ServerStats) -> bool {
+        let state = self.state.lock();
+        let saved_by = stats.saved_by.as_ref();
+        let is_saver = |last: &Identity| matches!(last, Identity::Node { run, .. } if Some(run) == saved_by);
+        let own = state
+            .accounts
+            .iter()
+            .filter_map(|account| account.process.as_ref());
+        let mut known = own.chain(state.recorded.values().map(|accepted| &accepted.identity));
+        known.any(is_saver)
+    }
 }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use host::disk::Disk;
-use servers::clock;
-use servers::internal::next_beat;
 use servers::plain::Connection;
 use servers::server::Server;
+use servers::{clock, next_beat};
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::debug;
 

@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use client::{Reply, ReplyKind};
 use protocol::Request;
-use servers::clock;
 use servers::health::tko;
-use servers::internal::ServerStats;
-use servers::internal::own_window::OwnWindow;
 use servers::key_list::InspectError;
+use servers::own_window::OwnWindow;
 use servers::plain::Connection;
 use servers::proxy::{self, ServerKind};
 use servers::server::Server;
+use servers::{ServerStats, clock};
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, error, info};
 
@@ -132,7 +131,6 @@ impl Ledger {
     }
 
     /// Why a running server keeps failing to apply its pending deletes: its answer, or the error of the connection.
-    #[doc(hidden)]
     pub fn refusal(&self, server: &ServerBacklog) -> Option<String> {
         let account = &self.state.lock().accounts[server.number];
         account

@@ -21,7 +21,6 @@ const LOCK_TICK: Duration = Duration::from_millis(50);
 
 /// Why a delete by pattern is not confirmed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MatchingError {
     #[error("nothing was deleted, because the routes make too many patterns of the prefix")]
     TooLong,
@@ -82,7 +81,6 @@ impl Ledger {
     }
 
     /// The same for all keys. Proxies are left out, because they have passed a client's `flush_all` on.
-    #[doc(hidden)]
     pub async fn record_flush(&self) -> Result<(), NotSaved> {
         let caches = || {
             let mut servers = self.servers();

@@ -14,10 +14,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use protocol::Exptime;
-use servers::clock;
-use servers::internal::next_beat;
 use servers::plain::{self, Connection};
 use servers::server::Server;
+use servers::{clock, next_beat};
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 use tracing::debug;
@@ -94,20 +93,22 @@ struct Link {
     bulletin: Option<BulletinCopy>,
 }
 
-/// Reads the bulletin of the cluster with this `prefix` from any server. It records nothing,
-/// because the server may not be the cluster's.
-pub async fn read_bulletin(ledger: &Ledger, prefix: &str, server: &Server) -> io::Result<Option<String>> {
-    let key = own_items::lasting::coordinator_of(&own_items::lasting::notices_of(prefix));
-    let mut connection = plain::connection(server, &ledger.tls, TIMEOUT).await?;
-    Ok(shared_item::read(&mut connection, &key)
-        .await?
-        .map(|item| item.value))
+impl Ledger {
+    /// Reads the bulletin of the cluster with this `prefix` from any server. It records nothing,
+    /// because the server may not be the cluster's.
+    pub async fn read_bulletin(&self, prefix: &str, server: &Server) -> io::Result<Option<String>> {
+        let key = own_items::coordinator_of(&own_items::notices_of(prefix));
+        let mut connection = plain::connection(server, &self.tls, TIMEOUT).await?;
+        Ok(shared_item::read(&mut connection, &key)
+            .await?
+            .map(|item| item.value))
+    }
 }
 
 impl Poller {
     pub(crate) fn new(cluster: Rc<Cluster>) -> Rc<Self> {
         Rc::new(Self {
-            key: own_items::lasting::notices_of(&cluster.membership.prefix),
+            key: own_items::notices_of(&cluster.membership.prefix),
             cluster,
             watchers: RefCell::default(),
             overdue: Cell::new(None),
@@ -237,7 +238,7 @@ impl Poller {
         // and deliver them after another router has confirmed a delete that the server has not applied yet.
         let until = match host::without(host::Rule::CutOffRouterDoesNotRead) {
             true => until,
-            false => until.min(cluster.informed_at.get().map(|at| at + polls::LEASE)),
+            false => until.min(cluster.informed_at.get().map(|at| at + polls::READ_LEASE)),
         };
         // After an outage of all servers, poll each before reading. A router without a coordinator may have left
         // notices there.
@@ -426,7 +427,7 @@ impl Poller {
         self.share_records(watcher, &mut link).await?;
         if let (Some(bulletin), Some(copy)) = (self.cluster.ledger.bulletin.get(), &mut link.bulletin) {
             let server = watcher.server.address.to_string();
-            let key = own_items::lasting::coordinator_of(&self.key);
+            let key = own_items::coordinator_of(&self.key);
             match copy
                 .refresh(&**bulletin, &mut link.connection, (&server, &key))
                 .await
@@ -446,7 +447,7 @@ impl Poller {
         if is_proxy || watcher.has_looked_back.get() || found_at_start.lock().is_none() {
             return Ok(());
         }
-        let key = own_items::lasting::in_force_of(&self.key);
+        let key = own_items::in_force_of(&self.key);
         if link.checker.check(&mut link.connection, &key, None).await? != Checked::Missing {
             let item = Published::read(&mut link.connection, &key).await?;
             if let Some(found) = &mut *found_at_start.lock()
@@ -462,10 +463,10 @@ impl Poller {
     /// Writes the records in force after a change. A router that starts without its coordinator reads them instead.
     async fn share_records(&self, watcher: &Watcher, link: &mut Link) -> io::Result<()> {
         let cluster = &self.cluster;
-        let key = own_items::lasting::in_force_of(&self.key);
+        let key = own_items::in_force_of(&self.key);
         let lacks_records = cluster.ledger.lacks_records.load(Ordering::Relaxed);
         if cluster.renewed.get().is_none() || lacks_records {
-            if cluster.is_out_of_touch(clock::now()) || cluster.started + polls::LEASE <= clock::now() {
+            if cluster.is_out_of_touch(clock::now()) || cluster.started + polls::READ_LEASE <= clock::now() {
                 let found = Published::read(&mut link.connection, &key).await?;
                 watcher.found.replace(found.in_force);
             }

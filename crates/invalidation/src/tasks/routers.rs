@@ -8,7 +8,6 @@ use crate::ledger::Ledger;
 use crate::pending::contents::Kind;
 use crate::pending::gate::ServerBacklog;
 
-#[doc(hidden)]
 impl Ledger {
     /// The id by which other routers recognise this process as a server and as a client.
     pub fn run_id(&self) -> &str {

@@ -23,7 +23,6 @@ use tracing::{info, warn};
 use crate::ledger::Ledger;
 use crate::pending::conduct::{Ping, REMEMBERED_FOR};
 use crate::pending::gate::ServerBacklog;
-use crate::pending::gate::may_need_refill;
 use crate::pending::state::{LedgerState, SlowWrite};
 
 const PING_EVERY: Duration = Duration::from_millis(100);
@@ -164,7 +163,7 @@ impl LedgerState {
             .filter(|account| account.gate.number != number && account.gaps.is_some());
         self.no_aside_until.is_none_or(|until| until <= now)
             && self.can_do_without(number)
-            && !others.any(|account| may_need_refill(&account.gate))
+            && !others.any(|account| account.gate.may_need_refill())
     }
 
     /// Whether all other servers with replicas can be read, and the servers stay as they are.

@@ -7,14 +7,13 @@ use std::time::Duration;
 use client::{ReplyKind, Version};
 use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
-use servers::clock;
-use servers::internal::own_window::OwnWindow;
-use servers::internal::{ServerStats, exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
 use servers::key_list::{InspectError, KeyList, listed_key};
 use servers::limited::{Lack, learn};
+use servers::own_window::OwnWindow;
 use servers::plain::Connection;
 use servers::selection::{Forgotten, forget};
 use servers::server::Server;
+use servers::{ServerStats, clock, exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
 use tokio::time::sleep;
 use tracing::warn;
 

@@ -22,7 +22,7 @@ use crate::disk::record::Record;
 use crate::notices::statement::Statement;
 use crate::{
     BacklogConfig, Ledger, LedgerConfig, Marks, Membership, OwnKeys, Pattern, Recipients, ReplicatedPool,
-    Scope, SpoolError, SyncPolicy,
+    Scope, SpoolError,
 };
 
 fn try_open(directory: &Path) -> Result<Arc<Ledger>, SpoolError> {
@@ -44,7 +44,6 @@ fn config(directory: &Path, marks: Option<Marks>) -> LedgerConfig {
         },
         own_keys: OwnKeys::default(),
         tls: Tls::default(),
-        sync: SyncPolicy::Each,
         folder: Some(directory.to_owned()),
         disk: Disk::start().expect("a thread"),
     }
@@ -277,10 +276,9 @@ fn late_writes_of_an_earlier_process_close_no_server() {
 
 #[test]
 fn a_directory_keeps_its_former_ids_until_they_are_forgotten() {
-    use crate::internal::{disown, former_ids, open_at};
     let directory = TempDir::new().expect("a scratch folder");
     let boot = |home| {
-        open_at(
+        Ledger::open_at(
             config(directory.path(), Some(Marks::Durable)),
             Some(home),
             crate::ledger::Lifetime::Lasting,
@@ -290,16 +288,16 @@ fn a_directory_keeps_its_former_ids_until_they_are_forgotten() {
     let mut ids = Vec::new();
     for home in ["a", "b", "c"] {
         let ledger = boot(home);
-        assert_eq!(former_ids(&ledger), ids);
+        assert_eq!(ledger.former_ids(), ids);
         ids.push(ledger.router_id.clone());
         close(ledger);
     }
     let ledger = boot("c");
     assert_eq!(
-        (&former_ids(&ledger)[..], &ledger.router_id),
+        (&ledger.former_ids()[..], &ledger.router_id),
         (&ids[..2], &ids[2])
     );
-    disown(&ledger, ids[0].clone());
+    ledger.disown(ids[0].clone());
     close(ledger);
-    assert_eq!(former_ids(&boot("c")), ids[1..2]);
+    assert_eq!(boot("c").former_ids(), ids[1..2]);
 }

@@ -9,7 +9,7 @@ use admin_api::preview::Preview;
 use admin_api::topology::{Server, Topology};
 use host::clock;
 use serde_json::{Value, json};
-use service::internal::looks_like_server;
+use service::looks_like_server;
 use service::number::count;
 
 use super::members::Members;

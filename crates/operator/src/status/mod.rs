@@ -290,7 +290,7 @@ fn router_row(router: &Router) -> [String; 7] {
         Contact::Answers => "up",
         Contact::Private => "unknown",
         Contact::Lost => "LOST",
-        _ => "UNREACHABLE",
+        Contact::Silent => "UNREACHABLE",
     };
     let cell = |of: fn(&Report) -> Option<String>| report.and_then(of).unwrap_or_default();
     [

@@ -4,8 +4,7 @@ use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
 use admin_api::coordinator::Coordinator;
 use admin_api::overload::Recent;
-use miss_reason::ByReason;
-use miss_reason::internal::{Causes, add_causes, sentence};
+use miss_reason::{ByReason, Causes, add_causes, sentence};
 
 use crate::text::rate_period;
 

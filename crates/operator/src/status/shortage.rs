@@ -20,7 +20,7 @@ fn of_server(server: &Server) -> Option<Problem> {
             "no space is left on the file system of its --persist directory",
             "Free space there, or enlarge it. For a member, that is /dev/shm by default.",
         ),
-        _ => (
+        Shortage::NoMemory => (
             "the system refuses it more memory",
             "Free memory on its machine, or raise the limits of its process.",
         ),

@@ -12,13 +12,8 @@ use std::net::TcpListener;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 
+pub use guard::{Sees, private};
 pub use token::{Token, TokenError};
-
-/// Who may see keys. It can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::guard::{Sees, private};
-}
 
 /// The configurable access rules of an admin port.
 #[derive(Debug, Clone, Default)]

@@ -18,8 +18,7 @@ use self::result::{BenchResult, Slice};
 use super::output::{self, Content};
 use crate::drive::load_generator::Plan;
 use crate::exit::Exit;
-use crate::program;
-use crate::quantity;
+use crate::{program, quantity};
 
 /// Key limit. The benchmark keeps a 4-byte version per key in memory.
 const KEYS_MAX: u64 = 100_000_000;
@@ -104,7 +103,7 @@ fn target(text: &str) -> Result<Target, String> {
     let (name, rest) = text.split_once('=').ok_or_else(expected)?;
     let mut parts = rest.split(',');
     let address = parts.next().ok_or_else(expected)?;
-    let found = service::internal::look_up(address).map_err(|error| format!("{address}: {error}"))?;
+    let found = service::look_up(address).map_err(|error| format!("{address}: {error}"))?;
     Ok(Target {
         name: name.to_owned(),
         address: *found.first().ok_or_else(expected)?,

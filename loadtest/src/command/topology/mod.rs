@@ -14,8 +14,7 @@ use cluster::{HashKind, Placement, Server, Topology};
 use service::number::{count, percent};
 
 use crate::exit::Exit;
-use crate::program;
-use crate::quantity;
+use crate::{program, quantity};
 use judge::{Finding, Shape};
 use probe::{NodeSeen, Seen};
 
@@ -111,7 +110,7 @@ pub(super) fn target(text: &str, allow_remote: bool) -> Result<Target, String> {
     {
         return Err(shape());
     }
-    let resolved = service::internal::look_up(address)
+    let resolved = service::look_up(address)
         .map_err(|error| format!("`{address}` cannot be resolved: {error}"))?
         .into_iter()
         .next();

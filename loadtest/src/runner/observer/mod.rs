@@ -15,7 +15,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use servers::internal::ServerStats;
+use servers::ServerStats;
 use service::admin::Token;
 use tokio::task::JoinSet;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::build;
 use admin_api::misses::{About, Event, EventKind, Misses};
 
 use crate::measure::causes::Kind;
@@ -149,10 +148,11 @@ fn about_in_words(kind: EventKind, text: &str) -> Option<About> {
         return (list == "all servers").then(About::default);
     }
     let names = list.split(' ').filter(|word| *word != "and");
-    Some(build!(About {
+    Some(About {
         servers: names.map(|name| name.trim_end_matches(',').to_owned()).collect(),
         is_emptied: emptied.is_some(),
-    }))
+        ..Default::default()
+    })
 }
 
 /// The routers' events that the run has read. An event is missing from an answer while its router does not answer.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use miss_reason::internal::Tick;
+use miss_reason::Tick;
 use servers::health::ServerState;
 use service::history::Tone;
 

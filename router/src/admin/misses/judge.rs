@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use invalidation::Pattern;
-use miss_reason::internal::{Cause, Finding, Futile, Note, State, Tick};
-use miss_reason::{Evidence, Reason, classify};
+use miss_reason::{Cause, Evidence, Finding, Futile, Note, Reason, State, Tick, classify};
 use servers::server::Address;
 use service::history::MarkId;
 
@@ -384,7 +383,7 @@ const fn only(reason: Reason) -> Evidence {
 
 #[cfg(test)]
 mod tests {
-    use miss_reason::internal::{Futile, KeyHash, Note};
+    use miss_reason::{Futile, KeyHash, Note};
     use service::history::{History, Tone};
 
     use super::{

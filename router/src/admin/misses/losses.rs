@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use admin_api::key_text;
 use admin_api::misses::{About, EventKind};
-use admin_api::{build, key_text};
 use invalidation::Pattern;
-use miss_reason::Reason;
-use miss_reason::internal::Tick;
+use miss_reason::{Reason, Tick};
 use servers::server::{Address, Server};
 use service::history::{History, MarkId, Tone};
 
@@ -110,13 +109,17 @@ impl Scene<'_> {
 fn about_servers(names: &[&str]) -> About {
     let mut servers = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
     servers.sort();
-    build!(About { servers })
+    About {
+        servers,
+        ..Default::default()
+    }
 }
 
 fn about_pool(pool: &str) -> About {
-    build!(About {
-        pool: Some(pool.to_owned())
-    })
+    About {
+        pool: Some(pool.to_owned()),
+        ..Default::default()
+    }
 }
 
 /// What a server's statistics have shown in this round.
@@ -438,7 +441,10 @@ impl Losses {
                 .map(|one| Vec::from_iter(one.0.iter().map(written)).join("*")),
         );
         let text = mask::deleted(&shown);
-        let about = build!(About { keys: shown });
+        let about = About {
+            keys: shown,
+            ..Default::default()
+        };
         let line = EventLine::new("delete_by_prefix", DELETED_BY_PREFIX);
         line.with_effect("each of these keys misses once")
             .log(Tone::Plain);

@@ -29,8 +29,7 @@ use ::servers::clock;
 use ::servers::server::{Address, Server};
 use admin_api::misses::EventKind;
 use cluster::transition::Phase;
-use miss_reason::Reason;
-use miss_reason::internal::{Cause, Causes, Finding, KeyHash, Tick};
+use miss_reason::{Cause, Causes, Finding, KeyHash, Reason, Tick};
 use parking_lot::Mutex;
 use service::history::{History, MarkId, Tone};
 

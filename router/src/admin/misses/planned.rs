@@ -6,7 +6,6 @@
 //!
 //! A saved history has only the text of an event, so the steps are recognised by the words that `events` declares.
 
-use admin_api::build;
 use admin_api::misses::{Event, EventKind, Price};
 
 use super::events::{
@@ -63,11 +62,10 @@ fn add_price(sum: &mut Event, step: Event) {
         0 => 0,
         seconds => began.saturating_add(seconds),
     });
-    let sum = sum.price.get_or_insert_with(|| {
-        build!(Price {
-            kind: price.kind,
-            normal_after_seconds: Some(0)
-        })
+    let sum = sum.price.get_or_insert_with(|| Price {
+        kind: price.kind,
+        normal_after_seconds: Some(0),
+        ..Default::default()
     });
     sum.hits_lost = sum.hits_lost.saturating_add(price.hits_lost);
     sum.failed_requests = sum.failed_requests.saturating_add(price.failed_requests);

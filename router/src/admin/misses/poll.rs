@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::io;
 
-use miss_reason::internal::{Finding, KeyHash, Note, Tick};
-use servers::internal::Process;
+use miss_reason::{Finding, KeyHash, Note, Tick};
+use servers::Process;
 
 use crate::admin::visit::{Line, Reading};
 

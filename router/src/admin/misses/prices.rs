@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use miss_reason::internal::Tick;
+use miss_reason::Tick;
 use service::history::MarkId;
 
 use super::judge::Blame;

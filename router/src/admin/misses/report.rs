@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use admin_api::build;
 use admin_api::misses::{About, Event, EventKind, Misses, Price};
-use miss_reason::internal::{Cause, Causes, Tally, add_causes, sentence};
-use miss_reason::{ByReason, Reason};
+use miss_reason::{ByReason, Cause, Causes, Reason, Tally, add_causes, sentence};
 use serde_json::json;
 use service::history::{History, MarkId};
 
@@ -83,27 +81,26 @@ impl Explained {
             .mark_ids()
             .zip(history.marks_with_costs())
             .map(|(id, (mark, cost))| {
-                let price = cost.map(|cost| {
-                    build!(Price {
-                        kind: EventKind::named(cost.kind()),
-                        hits_lost: cost.hits_lost,
-                        failed_requests: self.failures.get(&id).copied().unwrap_or(0),
-                        normal_after_seconds: cost.normal_after_seconds.map(u64::from),
-                    })
+                let price = cost.map(|cost| Price {
+                    kind: EventKind::named(cost.kind()),
+                    hits_lost: cost.hits_lost,
+                    failed_requests: self.failures.get(&id).copied().unwrap_or(0),
+                    normal_after_seconds: cost.normal_after_seconds.map(u64::from),
+                    ..Default::default()
                 });
-                build!(Event {
+                Event {
                     at: mark.at,
                     text: mark.text.clone(),
                     times: mark.times,
                     price,
                     about: self.about.get(&id).cloned(),
                     more: admin_api::more! {"tone": json!(mark.tone)},
-                })
+                }
             });
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|event| event.at);
         let (by_prefix, causes_per_second) = self.recent();
-        let mut report = build!(Misses {
+        let mut report = Misses {
             now_unix,
             is_complete: true,
             pools: self.pools(),
@@ -111,7 +108,8 @@ impl Explained {
             causes_per_second,
             gets_per_second,
             events,
-        });
+            ..Default::default()
+        };
         put_into_words(&mut report);
         report
     }
@@ -151,9 +149,10 @@ pub(in crate::admin) fn add(sum: &mut Misses, other: Misses) {
             continue;
         };
         unmatched.retain(|other| *other != place);
-        let own = sum.events[place]
-            .price
-            .get_or_insert_with(|| build!(Price { kind: theirs.kind }));
+        let own = sum.events[place].price.get_or_insert_with(|| Price {
+            kind: theirs.kind,
+            ..Default::default()
+        });
         own.normal_after_seconds = match (own.hits_lost, theirs.hits_lost) {
             (_, 0) => own.normal_after_seconds,
             (0, _) => theirs.normal_after_seconds,

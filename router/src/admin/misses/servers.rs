@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use miss_reason::internal::{Finding, KeyHash, Note, PLACES, Sample, State, Tick};
+use miss_reason::{Finding, KeyHash, Note, PLACES, Sample, State, Tick};
 use servers::clock;
 use servers::health::ServerState;
 use servers::server::{Address, Server};

@@ -1,6 +1,6 @@
 //! What the statistics of one server show over time: restarts, flushes, evictions, and writes of other clients.
 
-use miss_reason::internal::Tick;
+use miss_reason::Tick;
 
 use super::poll::Figures;
 

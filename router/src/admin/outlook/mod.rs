@@ -9,7 +9,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::build;
 use admin_api::forecast as api;
 use axum::Extension;
 use axum::extract::State;
@@ -17,9 +16,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use servers::clock;
-use servers::internal::ServerStats;
 use servers::server::Server;
+use servers::{ServerStats, clock};
 use service::admin::pages;
 use tokio::time::timeout;
 
@@ -231,20 +229,21 @@ pub(super) async fn of_cluster(
     let mut pools = Vec::new();
     for view in config.pools.iter().filter(|view| !view.pool.servers.is_empty()) {
         let servers = view.pool.servers.iter();
-        let mut pool = build!(api::Pool {
+        let mut pool = api::Pool {
             name: view.pool.name.clone(),
             servers: servers
                 .map(|server| format!("{}={}", server.name, server.address))
                 .collect(),
             copies: replicas(view),
-        });
+            ..Default::default()
+        };
         match Evidence::of(&admin.shared, view, &reads).await {
             Ok(evidence) => evidence.describe(&admin, &recorder, view, &mut pool).await,
             Err(why) => pool.missing = Some(why),
         }
         pools.push(pool);
     }
-    pages::json(StatusCode::OK, &json!(build!(api::Forecast { pools })))
+    pages::json(StatusCode::OK, &json!(api::Forecast { pools }))
 }
 
 fn missing(why: &str) -> Value {

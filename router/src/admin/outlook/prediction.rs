@@ -5,14 +5,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::build;
 use admin_api::forecast::{self as api, Change};
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use miniature::internal::{Excerpt, INDEX_BYTES, Layout, Present, Replay, Shift};
+use miniature::{Excerpt, INDEX_BYTES, Layout, Present, Replay, Shift};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
@@ -195,11 +194,11 @@ impl Prediction {
                 },
                 _ => shift,
             });
-            build!(api::Row {
+            api::Row {
                 change,
                 hit_rate,
-                range: Some(range)
-            })
+                range: Some(range),
+            }
         });
         pool.rows = rows.collect();
         let by_memory = self.by_memory.map(anchored);

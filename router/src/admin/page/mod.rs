@@ -13,8 +13,7 @@ use cluster::Placement;
 use serde_json::{Value, json};
 
 use servers::limited::{self, Lack};
-use service::admin::internal::Sees;
-use service::admin::pages;
+use service::admin::{Sees, pages};
 use service::charts::{Page, dashboard};
 
 use super::Admin;
@@ -89,7 +88,7 @@ fn describe(shared: &Shared, recorder: &Recorder) -> Value {
         "host": shared.settings.defaults.host_id,
         "machine": super::recorder::machine(shared),
         "zone": config.zone,
-        "version": service::internal::version(),
+        "version": service::version(),
         "uptime_seconds": shared.settings.started.elapsed().as_secs(),
         "clients": sum(|worker| worker.connections_open.get()),
         "requests": requests,

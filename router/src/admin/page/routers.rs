@@ -12,7 +12,7 @@ use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use servers::health::ServerState;
-use service::admin::internal::Sees;
+use service::admin::Sees;
 use service::admin::pages::{self, HistoryQuery};
 
 use super::summed_history::{add_up, prefer_recorded};
@@ -46,7 +46,7 @@ impl Report {
         let shared = &admin.shared;
         Self {
             process: shared.control_settings.id.clone(),
-            version: service::internal::version().to_owned(),
+            version: service::version().to_owned(),
             uptime_seconds: shared.settings.started.elapsed().as_secs(),
             clients: shared.registry.sum(|worker| worker.connections_open.get()),
             unready: admin.why_unready().map(str::to_owned),

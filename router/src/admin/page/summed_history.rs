@@ -1,7 +1,7 @@
 //! Adds up the charts of several routers, and marks the steps that lack some. Each has the form of `GET /history`.
 
 use serde_json::{Value, json};
-use service::history::internal::Machines;
+use service::history::Machines;
 
 use crate::admin::recorder::SHARED_SAVE_SECONDS;
 

@@ -22,14 +22,13 @@ use service::history::{self, Counted, History, Kind as Group, Measure, Point, Su
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use super::forecast;
 use super::misses::events::{STARTED, STOPPED};
 use super::misses::past::Past;
 use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
-use super::overload;
 use super::request_logs::Logs;
+use super::{forecast, overload};
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -375,12 +374,9 @@ impl Recorder {
         let first = std::iter::once((subject, with_memory(point, &all_memory)));
         let points = first.chain(pools).chain(servers.into_values());
         let suffix = machine(shared).map(|name| format!(", as seen from {name}"));
-        history::internal::record_with_suffix(
-            &mut self.history.lock(),
-            now,
-            points,
-            &suffix.unwrap_or_default(),
-        );
+        self.history
+            .lock()
+            .record_with_suffix(now, points, &suffix.unwrap_or_default());
         let reasons = report::sum(self.explained.lock().pools().into_values());
         if !is_first {
             let rate = |reason| (reasons[reason] - before.reasons[reason]).max(0.0) / seconds;

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use admin_api::key_text;
-use miss_reason::ByReason;
-use miss_reason::internal::{Causes, add_causes, sentence};
+use miss_reason::{ByReason, Causes, add_causes, sentence};
 use serde::{Deserialize, Serialize};
 use service::history::Counted;
 

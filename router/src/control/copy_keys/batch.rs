@@ -21,7 +21,7 @@ use cluster::transition::CLAIM_TTL;
 use invalidation::{Ledger, MARKER_SUFFIX};
 use protocol::UnixSeconds;
 use servers::clock;
-use servers::internal::own_window::{OwnWindow, REQUEST_BYTES};
+use servers::own_window::{OwnWindow, REQUEST_BYTES};
 use servers::plain::Connection;
 use servers::server::Server;
 use tokio::time::sleep;

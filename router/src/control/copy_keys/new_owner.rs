@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use client::Version;
 use invalidation::Ledger;
-use servers::clock;
-use servers::internal::ServerStats;
-use servers::internal::own_window::OwnWindow;
 use servers::limited::{Lack, learn};
+use servers::own_window::OwnWindow;
 use servers::plain::Connection;
 use servers::server::Server;
+use servers::{ServerStats, clock};
 use tokio::time::sleep;
 
 use super::listed::Listed;

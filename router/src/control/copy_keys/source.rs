@@ -11,13 +11,12 @@ use client::Version;
 use cluster::transition::CLAIM_TTL;
 use control::Outcome;
 use invalidation::is_routers_item;
-use servers::clock;
-use servers::internal::own_window::OwnWindow;
-use servers::internal::{ServerStats, wait_for_read_items};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
+use servers::own_window::OwnWindow;
 use servers::plain::Connection;
 use servers::server::Server;
+use servers::{ServerStats, clock, wait_for_read_items};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, sleep_until};
 use tracing::{debug, info};
@@ -212,10 +211,7 @@ impl Source {
         windows.retain(|_, window| window.strong_count() > 0);
         let known = windows.entry((server.address.to_string(), role)).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let window = Arc::new(invalidation::internal::own_window(
-                &self.shared.invalidations,
-                server,
-            ));
+            let window = Arc::new(self.shared.invalidations.own_window(server));
             *known = Arc::downgrade(&window);
             window
         })

@@ -4,12 +4,11 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use invalidation::internal::{counter_name, lasting_names};
-use servers::clock;
-use servers::internal::ServerStats;
+use invalidation::lasting_names;
 use servers::key_list::open;
 use servers::plain::Connection;
 use servers::server::Server;
+use servers::{ServerStats, clock};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -27,7 +26,7 @@ const COUNT_PAUSE: Duration = Duration::from_millis(20);
 pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<bool> {
     let mut connection = open(server, &shared.settings.tls).await?;
     let mut names = lasting_names(&shared.control_settings.prefix);
-    names.push(counter_name(&shared.invalidations));
+    names.push(shared.invalidations.counter_name());
     for _ in 0..COUNTS_MAX {
         if has_only(&mut connection, &names).await? {
             return Ok(true);

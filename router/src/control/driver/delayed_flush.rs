@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use coordination::records::internal::RouterState;
+use coordination::records::RouterState;
 use futures_util::FutureExt as _;
 use servers::clock;
 use tracing::info;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
-use control::internal::role::Stale;
+use control::role::Stale;
 use control::{Job, Move, Offer, Pool};
 use coordination::records::{DesiredState, PoolRecord};
 use discovery::table::{DiscoveredServer, Query};

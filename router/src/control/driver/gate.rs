@@ -3,8 +3,7 @@
 
 use std::time::Instant;
 
-use control::internal::is_checking;
-use control::internal::membership::Reach;
+use control::membership::Reach;
 use control::serving::{Event, Gate, Others};
 use invalidation::{InForce, Peers};
 use servers::clock;
@@ -83,7 +82,7 @@ impl Driver {
     /// itself, and not at all if only the coordinator's return can help.
     pub(super) fn start_end(&self) -> Option<Instant> {
         let is_asking = self.shared.role.as_ref().is_some_and(|role| role.is_starting());
-        let is_busy = is_asking || is_checking(&self.serving) || self.awaits_first_notices();
+        let is_busy = is_asking || self.serving.is_checking() || self.awaits_first_notices();
         match (self.has_served, self.has_store_failed) {
             (true, _) => None,
             _ if *self.shared.reach.borrow() == Reach::Minority => None,
@@ -108,13 +107,13 @@ impl Driver {
         let has_left = |other: &InForce| {
             other.kinds.iter().any(is_other_kind) || other.abandoned.contains(&self.layout.identity())
         };
-        let mut others = Others::default();
-        others.are_known = self.peers.has_looked;
-        others.one_is_ahead = self.peers.in_force.iter().any(is_ahead);
-        others.absent_one_is_ahead = self.peers.out_of_touch_in_force.iter().any(is_ahead);
-        others.one_has_left_routes = self.peers.in_force.iter().any(has_left);
-        others.one_uses_offer = self.seen.offer.is_some() && self.has_other_switched();
-        others
+        Others {
+            are_known: self.peers.has_looked,
+            one_is_ahead: self.peers.in_force.iter().any(is_ahead),
+            absent_one_is_ahead: self.peers.out_of_touch_in_force.iter().any(is_ahead),
+            one_has_left_routes: self.peers.in_force.iter().any(has_left),
+            one_uses_offer: self.seen.offer.is_some() && self.has_other_switched(),
+        }
     }
 
     /// Whether another router already uses a pool as the kind that this one only offers.

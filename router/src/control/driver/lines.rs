@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use control::internal::role::{ADDRESSES_MAX, Served, Stale, stale_keys};
-use coordination::internal::Term;
+use control::role::{ADDRESSES_MAX, Served, Stale, stale_keys};
+use coordination::Term;
 use servers::clock;
 use tracing::{info, warn};
 
@@ -107,7 +107,7 @@ impl Driver {
                 former,
                 "no router runs with the former id of the state directory: this one succeeds it"
             );
-            invalidation::internal::succeed(ledger, former);
+            ledger.succeed(former);
         }
         let role = self.shared.role.as_ref();
         let deposed = role.and_then(|role| role.take_deposed(&self.view, &self.peers.out_of_touch));
@@ -115,7 +115,7 @@ impl Driver {
             ledger.give_up(process);
         }
         for (former, original) in found.originals {
-            invalidation::internal::disown(ledger, former);
+            ledger.disown(former);
             warn!(
                 original,
                 "the state directory is a copy of that of a running router: this one goes on with its new id"

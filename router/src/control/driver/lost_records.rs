@@ -2,7 +2,6 @@
 //! knows the newer records. Only the servers show them then, and only by their epochs.
 
 use coordination::store::SESSION_TTL;
-use invalidation::internal::{publish_in_force, stop_looking_back, was_passed};
 use servers::clock;
 use tracing::warn;
 
@@ -19,7 +18,7 @@ impl Driver {
         }
         let followed = self.seen.followed.iter();
         let passed =
-            followed.filter(|(pool, record)| was_passed(&self.shared.invalidations, pool, record.epoch));
+            followed.filter(|(pool, record)| self.shared.invalidations.was_passed(pool, record.epoch));
         passed.map(|(pool, _)| pool.clone()).collect()
     }
 
@@ -32,7 +31,7 @@ impl Driver {
     /// servers have missed writes, so all keys of these pools are deleted.
     pub(super) fn observe_lost_records(&mut self) {
         if self.has_served {
-            return stop_looking_back(&self.shared.invalidations);
+            return self.shared.invalidations.stop_looking_back();
         }
         let passed = self.passed_pools();
         if passed.is_empty() {
@@ -57,7 +56,7 @@ impl Driver {
     /// Lets the records in use count, whatever the servers show, also for routers that start later.
     pub(super) fn replace_passed_records(&self) {
         let ledger = &self.shared.invalidations;
-        stop_looking_back(ledger);
-        publish_in_force(ledger);
+        ledger.stop_looking_back();
+        ledger.publish_in_force();
     }
 }

@@ -44,13 +44,11 @@ mod start;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use control::internal::Announced;
 use control::serving::Event;
-use control::{Action, Decision};
-use coordination::internal::{LinedReport, run_link};
+use control::{Action, Announced, Decision};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
-use invalidation::internal::stop_looking_back;
+use coordination::{LinedReport, run_link};
 use servers::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
@@ -190,7 +188,7 @@ impl Driver {
                 .collect(),
             has_twin: self.shared.twin.lock().is_some(),
         };
-        let (mut decision, causes) = control::internal::decide(
+        let (mut decision, causes) = control::decide(
             &self.place.settings,
             &view,
             &self.seen,
@@ -262,7 +260,7 @@ impl Driver {
             }
             Action::Found { swap, addresses } => {
                 // A new record continues no earlier one, although its epoch may be among theirs.
-                stop_looking_back(&self.shared.invalidations);
+                self.shared.invalidations.stop_looking_back();
                 return write(swap, addresses, Written::Record);
             }
             Action::Want {

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::change::Unwritten;
 use cluster::transition::{Phase, Server};
 use control::{Decision, Job};
-use coordination::records::Delay;
-use coordination::records::internal::{self, Cause, Causes};
+use coordination::records::{self, Cause, Causes, Delay};
 use servers::clock;
 use servers::server::unpinned;
 use tracing::{info, warn};
@@ -213,7 +212,7 @@ impl Driver {
         let mut delays = decision.delays.clone();
         if self.view.leader() != Some(&self.place.settings.id) {
             delays.extend(self.view.delays());
-            causes.extend(internal::causes(&self.view));
+            causes.extend(records::causes(&self.view));
         }
         let is_waiting =
             !self.seen.wants.is_empty() || !self.view.wants.is_empty() || self.seen.offer.is_some();

@@ -1,6 +1,6 @@
 //! Marks the keys that pools [regain by a switch of routes](crate::control::regained) as stale.
 
-use coordination::records::internal::RouterState;
+use coordination::records::RouterState;
 use tracing::info;
 
 use super::state::Driver;
@@ -49,7 +49,7 @@ impl Driver {
     /// Keeps what the routers with the same routes know, for a router that joins them.
     pub(super) fn learn_bypassed_keys(&mut self) {
         let identity = self.layout.identity();
-        let serving = coordination::records::internal::serving(&self.view);
+        let serving = coordination::records::serving(&self.view);
         let alike =
             serving.filter(|router| router.routes.as_ref().is_some_and(|routes| routes.is(&identity)));
         let texts = alike.filter_map(|router| RouterState::from(router).bypassed_keys);

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::transition::{Phase, addresses};
-use control::internal::{Deployment, Predecessors};
 use control::serving::{Gate, Serving};
-use control::{Observed, Timers};
+use control::{Deployment, Observed, Predecessors, Timers};
 use coordination::records::fingerprint;
 use discovery::table::Query;
 use servers::clock;
@@ -128,7 +127,7 @@ impl Driver {
             has_served: false,
             has_store_failed: false,
             lines: Lines::default(),
-            predecessors: Predecessors::new(invalidation::internal::former_ids(&shared.invalidations)),
+            predecessors: Predecessors::new(shared.invalidations.former_ids()),
             shared,
             place,
             deployment,

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use control::internal::{Deployment, Predecessors};
 use control::serving::{self, Event, Serving};
-use control::{Job, Observed, Outcome, Settings, Timers};
-use coordination::internal::Term;
+use control::{Deployment, Job, Observed, Outcome, Predecessors, Settings, Timers};
+use coordination::Term;
 use coordination::records::{DesiredState, View};
 use coordination::store::Store;
 use discovery::table::Query;
@@ -94,7 +93,7 @@ pub(super) struct Tasks {
     pub refusal_check: JoinSet<BTreeSet<String>>,
 }
 
-/// The [lines](coordination::internal::LINE) of the records, if the coordinator is one of the routers.
+/// The [lines](coordination::LINE) of the records, if the coordinator is one of the routers.
 #[derive(Default)]
 pub(super) struct Lines {
     /// That of the last view.

@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use invalidation::internal::unannounced_keys;
-
 use crate::route::engine::{Explanation, Handle};
 use crate::route::tree::{Config, explain};
 use crate::shared::Shared;
@@ -39,7 +37,7 @@ pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, is_cut_off: 
             places: BTreeSet::new(),
         });
         if places.len() < KEYS_MAX {
-            places.extend(unannounced_keys(ledger, KEYS_MAX));
+            places.extend(ledger.unannounced_keys(KEYS_MAX));
         }
     } else if let Some(stranded) = noted.take_if(|_| shared.gate.is_open())
         && !Arc::ptr_eq(&stranded.config, &config)

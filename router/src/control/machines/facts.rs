@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use cluster::transition::{Phase, Server, addresses};
 use control::{Observed, Settings};
-use coordination::records::internal::Standing;
-use coordination::records::{DesiredState, PoolRecord, View};
+use coordination::records::{DesiredState, PoolRecord, Standing, View};
 use discovery::table::{Table, literal};
 use servers::server::{Address, unpinned};
 

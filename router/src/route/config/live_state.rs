@@ -8,7 +8,7 @@ use std::sync::Arc;
 use database_log::positions::Positions;
 use discovery::round_trips::RoundTrips;
 use discovery::table::Table;
-use invalidation::internal::Outbox;
+use invalidation::Outbox;
 use servers::health::eject::Ejected;
 use servers::server::unpinned;
 use servers::tls::Tls;

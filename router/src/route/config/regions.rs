@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config_file::error::REMARKS;
-use invalidation::internal::Region;
+use invalidation::Region;
 use serde_json::{Map, Value};
 
 use super::definition::Definition;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use invalidation::Ledger;
-use invalidation::internal::lease_lapsed_for;
 use servers::clock::Micros;
 
 use super::requester::DROPPED;
@@ -25,7 +24,7 @@ pub(crate) fn renewal_deadline(ledger: &Ledger, worker: &WorkerContext) -> Optio
         return None;
     }
     let now = worker.now.get();
-    let left = WAIT_AFTER_LEASE.saturating_sub(lease_lapsed_for(ledger)?);
+    let left = WAIT_AFTER_LEASE.saturating_sub(ledger.lease_lapsed_for()?);
     let deadline = now
         .after(left)
         .max(worker.resumed_at.get().after(WAIT_AFTER_PAUSE));

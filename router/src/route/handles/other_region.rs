@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-use invalidation::Ack;
-use invalidation::internal::Outbox;
 use invalidation::own_items::is_own_item;
+use invalidation::{Ack, Outbox};
 
 use crate::route::engine::{
     Answer, Blueprint, Effect, Explanation, Route, RouteContext, Step, TaskContext, Tried,

@@ -70,7 +70,7 @@ impl Held {
 
     /// Whether this placeholder stands for a staged write, whose result is not missing.
     pub(crate) const fn is_stage(self) -> bool {
-        matches!(self, Self::Placeholder(cas) if protocol::internal::stage::is_id(cas))
+        matches!(self, Self::Placeholder(cas) if protocol::stage::is_id(cas))
     }
 
     pub(crate) const fn is_item(self) -> bool {

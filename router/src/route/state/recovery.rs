@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use invalidation::internal::lease_end;
 use invalidation::{Ledger, ServerBacklog};
 use servers::clock::{self, Micros};
 
@@ -30,7 +29,7 @@ pub(crate) struct Recovery {
 
 impl Recovery {
     pub(crate) fn is_over(&self, now: Micros) -> bool {
-        let has_ended = |server: &Arc<ServerBacklog>| (1..=clock::micros()).contains(&lease_end(server));
+        let has_ended = |server: &Arc<ServerBacklog>| (1..=clock::micros()).contains(&server.lease_end_us());
         now >= self.deadline
             || self.gate.is_open()
                 && !self.servers.iter().any(has_ended)

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use admin_api::build;
 use admin_api::promises::Unkept;
 
 use super::neighbours::Neighbours;
@@ -219,12 +218,10 @@ fn gaps(root: &Blueprint) -> Vec<(&str, Gap)> {
 impl Promises {
     pub(crate) fn unkept(&self) -> Vec<Unkept> {
         let unkept = self.both().into_iter().flat_map(|(name, reasons)| {
-            reasons.iter().map(move |Reason { why, instead, .. }| {
-                build!(Unkept {
-                    promise: name.to_owned(),
-                    why: why.clone(),
-                    instead: instead.clone()
-                })
+            reasons.iter().map(move |Reason { why, instead, .. }| Unkept {
+                promise: name.to_owned(),
+                why: why.clone(),
+                instead: instead.clone(),
             })
         });
         unkept.collect()

@@ -1,7 +1,7 @@
 //! Extracts items and their metadata from replies.
 
 use bytes::{Bytes, BytesMut};
-use protocol::internal::stage::Answer;
+use protocol::stage::Answer;
 use protocol::{Response, encode, meta, responses};
 
 use super::{Kind, Reply, ReplyRef};

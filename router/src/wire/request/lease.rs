@@ -3,8 +3,8 @@
 //! The lease is an empty item with the flags of a placeholder, so that no router copies it or shows it to a client.
 
 use bytes::{Bytes, BytesMut};
-use invalidation::internal::lease_of;
-pub(crate) use protocol::internal::stage::LEASE_TTL;
+use invalidation::lease_of;
+pub(crate) use protocol::stage::LEASE_TTL;
 
 use super::{CLAIM_FLAGS, Op, OwnedRequest, ReplyFormat};
 

@@ -1,9 +1,8 @@
 //! The requests that carry the [steps](Step) of a staged write.
 
 use bytes::{Bytes, BytesMut};
-use invalidation::MARKER_SUFFIX;
-use invalidation::internal::lease_of;
-use protocol::internal::stage::{Step, VALUE_MAX_BYTES};
+use invalidation::{MARKER_SUFFIX, lease_of};
+use protocol::stage::{Step, VALUE_MAX_BYTES};
 
 use super::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat};
 

@@ -67,7 +67,7 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
         "version" => format!(
             "{} hearth-router/{}",
             core.settings.version_string,
-            service::internal::version()
+            service::version()
         ),
         // A number derived from the host, as in mcrouter. Routers on the same host return the same number.
         "hostid" => (cluster::spooky64(core.settings.defaults.host_id.as_bytes()) >> 32).to_string(),

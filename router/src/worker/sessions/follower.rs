@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use miss_reason::internal::{Cover, Futile, KeyHash, Note, State, Tick};
+use miss_reason::{Cover, Futile, KeyHash, Note, State, Tick};
 use protocol::meta::SetMode;
 use protocol::{Exptime, StoreVerb};
 use servers::clock::{self, Micros};

@@ -1,7 +1,7 @@
 //! Passes the requests for sampled keys to the [`Tap`], for forecasts.
 
-use miniature::internal::Kind;
-use miss_reason::internal::{KeyHash, Tick};
+use miniature::Kind;
+use miss_reason::{KeyHash, Tick};
 use protocol::meta::SetMode;
 use protocol::{Exptime, StoreVerb};
 use servers::clock;

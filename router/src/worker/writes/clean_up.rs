@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use invalidation::internal::{client_queues, has_lacked_lease};
 use servers::clock::{self, Micros};
 
 use super::Tables;
@@ -99,7 +98,7 @@ fn may_derive(item: &CopiedItem, later: &CopiedItem) -> bool {
 }
 
 fn is_crowded(refused: &Refused) -> bool {
-    (refused.busy.as_ref()).is_some_and(|server| client_queues(server).portion().is_some())
+    (refused.busy.as_ref()).is_some_and(|server| server.client_queues().portion().is_some())
 }
 
 impl CleanUp {
@@ -129,7 +128,7 @@ impl CleanUp {
     /// Whether a failed write that began at this time in [`clock::micros`] leaves its key as it is.
     pub(crate) fn forgets_writes_of(&self, began_us: u64) -> bool {
         self.has_replicas.get()
-            && has_lacked_lease(&self.shared.invalidations, began_us)
+            && self.shared.invalidations.has_lacked_lease(began_us)
             && !host::without(host::Rule::CutOffWritesAreForgotten)
     }
 
@@ -216,7 +215,7 @@ impl CleanUp {
         let table = &self.writes.refused;
         let is_stopping = self.ends_at.get().is_some();
         let now_us = clock::micros();
-        let is_open = self.shared.gate.is_open() && !has_lacked_lease(&self.shared.invalidations, now_us);
+        let is_open = self.shared.gate.is_open() && !self.shared.invalidations.has_lacked_lease(now_us);
         if (self.ends_at.get()).is_some_and(|end| end <= cx.now() || !is_open) {
             self.save_all();
             return Duration::ZERO;
@@ -356,7 +355,7 @@ impl CleanUp {
         }
         // The routes may be others when the gate opens again.
         let is_open =
-            self.shared.gate.is_open() && !has_lacked_lease(&self.shared.invalidations, clock::micros());
+            self.shared.gate.is_open() && !self.shared.invalidations.has_lacked_lease(clock::micros());
         if table.end(refused) && has_failed && (is_open || !table.add(refused.clone())) {
             self.save(refused);
         }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use invalidation::internal::Overwrite;
+use invalidation::Overwrite;
 
 use crate::wire::ids::ReplyTo;
 

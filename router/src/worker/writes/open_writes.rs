@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use invalidation::internal::Doubt;
+use invalidation::Doubt;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::route::engine::reloads::ConfigId;

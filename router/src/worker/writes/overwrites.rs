@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use ahash::AHashMap;
-use invalidation::internal::Overwrite;
+use invalidation::Overwrite;
 
 /// Names an overwrite in its [`PendingRequest`](crate::upstream::PendingRequest).
 type Ticket = NonZeroU16;

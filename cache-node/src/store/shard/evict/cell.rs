@@ -1,7 +1,6 @@
 //! Drops, moves or evicts one cell of a log segment that is being emptied.
 
-use eviction::internal::may_stay_unread;
-use eviction::{Candidate, Exit, Queue, Verdict};
+use eviction::{Candidate, Exit, Queue, Verdict, may_stay_unread};
 
 use super::super::arena::Location;
 use super::super::item::{self, Header, PackedExpiry, Record};

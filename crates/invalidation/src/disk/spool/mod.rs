@@ -247,21 +247,3 @@ pub(crate) fn directory_name(server: &str) -> String {
         .collect();
     format!("{plain}.{:08x}", crc32fast::hash(server.as_bytes()))
 }
-
-/// The values of `--spool-sync`. Pending deletes are always synced before the client gets its reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum SyncPolicy {
-    /// The same as `each`.
-    Off,
-    /// Before the client gets its reply, so that they survive a power failure.
-    Each,
-}
-
-impl SyncPolicy {
-    /// What a saved delete survives.
-    #[must_use]
-    #[deprecated(note = "every policy survives a power failure")]
-    pub fn survives(self) -> Survives {
-        Survives::PowerFailure
-    }
-}

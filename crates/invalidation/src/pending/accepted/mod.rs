@@ -13,7 +13,7 @@
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use servers::internal::{START_ERROR_SECONDS, is_same_start};
+use servers::{START_ERROR_SECONDS, is_same_start};
 
 use crate::pending::contents::{Identity, Sighting, has_restarted};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use admin_api::misses::Misses;
-use servers::internal::{Process, ServerStats};
+use servers::{Process, ServerStats};
 
 use super::reports::{Known, Report};
 use crate::measure::causes::{Clue, Kind, Notice, Observations};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use invalidation::internal::FailoverMark;
+use invalidation::FailoverMark;
 use servers::clock::Micros;
 
 use crate::route::engine::task::join_all;

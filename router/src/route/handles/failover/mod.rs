@@ -19,8 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ahash::AHashMap;
-use invalidation::Ledger;
-use invalidation::internal::FailoverMark;
+use invalidation::{FailoverMark, Ledger};
 
 use super::all::badness;
 use super::null;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | goes to a later child, a gutter | its key is first recorded in [`GutterKeys`](invalidation::gutter_keys::GutterKeys) |
 //! | is answered there | the children that failed, and other gutters that may hold the key, delete it |
-//! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::internal::FailoverMark) |
+//! | is answered by the first child | the gutters delete the key if it is recorded, or if another router has set its [mark](invalidation::FailoverMark) |
 //! | may have reached a child | only a `set`, an `add`, a `touch` and a delete go on. They must not undo a later write, so with a coordinator the first two only delete the key |
 //! | fails, or may not fail over | the gutters delete the key all the same, because a pending delete can stand for the write |
 //!

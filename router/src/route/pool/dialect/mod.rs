@@ -21,7 +21,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use client::Version;
-use invalidation::internal::is_key_lease;
+use invalidation::is_key_lease;
 use invalidation::own_items::{HELLO, MARKER_SUFFIX};
 use servers::limited::{self, Lack};
 use servers::server::Server;

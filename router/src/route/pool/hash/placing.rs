@@ -18,13 +18,14 @@ pub(crate) struct Placing {
 impl Placing {
     /// Builds the mapping from keys to children. `topology` must list each child once.
     pub(crate) fn new(settings: &HashSettings, topology: &Topology) -> Result<Self, PlacementError> {
-        let mut hashing = Hashing::default();
-        hashing.salt = settings.salt.clone();
-        hashing.skip_prefix = settings.skip_prefix.clone();
-        hashing.hash_tag = settings.hash_tag;
-        hashing.slots = settings.copies;
-        hashing.whole_key = settings.whole_key;
-        hashing.buckets = settings.buckets.as_deref().cloned();
+        let hashing = Hashing {
+            salt: settings.salt.clone(),
+            skip_prefix: settings.skip_prefix.clone(),
+            hash_tag: settings.hash_tag,
+            slots: settings.copies,
+            whole_key: settings.whole_key,
+            buckets: settings.buckets.as_deref().cloned(),
+        };
         Ok(Self {
             placement: hashing.placement(topology)?,
             settings: settings.clone(),

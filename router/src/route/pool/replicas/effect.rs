@@ -2,9 +2,8 @@
 //! write. The followers then get the result from the router. This module does no I/O.
 
 use bytes::Bytes;
-use protocol::internal::stored_number;
 use protocol::meta::{ArithMode, SetMode};
-use protocol::{ArithVerb, Exptime, StoreVerb};
+use protocol::{ArithVerb, Exptime, StoreVerb, stored_number};
 
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{KeyRequest, Op, OwnedRequest, Value};

@@ -1,13 +1,12 @@
 //! Lets a member's write delete the replicas that it has missed, but only after it has excluded its rivals.
 //!
-//! The write [holds](invalidation::internal::KeyHold) those replicas, and waits until all routers know that. A rival that
+//! The write [holds](invalidation::KeyHold) those replicas, and waits until all routers know that. A rival that
 //! shares no server with it has then either seen these holds, or has announced its own for the replicas that this write
 //! relies on. `docs/model/outages.rs` checks every schedule.
 
 use std::time::Duration;
 
-use invalidation::AckOutcome;
-use invalidation::internal::{KeyHold, has_stayed_readable, has_write_lacked_lease};
+use invalidation::{AckOutcome, KeyHold};
 use servers::clock::{self, Micros};
 
 use super::member::Member;
@@ -45,7 +44,7 @@ impl<'m> Holds<'m> {
 
     pub(super) fn has_lacked_lease(&self) -> bool {
         let any = &self.owners.members[0];
-        has_write_lacked_lease(&any.ledger, &any.account, self.began_us)
+        any.ledger.has_write_lacked_lease(&any.account, self.began_us)
     }
 
     /// Holds those of the `missed` replicas that are new, and waits until the write may go on without them. After an
@@ -111,7 +110,9 @@ impl<'m> Holds<'m> {
         // No client reads what the write leaves at such a server, and a new start would find it closed again.
         reached.retain(|holder| !holder.stays_closed(&request.key));
         let is_clear = |holder: &&Member| {
-            has_stayed_readable(&holder.ledger, &holder.account, &request.key, self.began_us)
+            holder
+                .ledger
+                .has_stayed_readable(&holder.account, &request.key, self.began_us)
         };
         !self.has_lacked_lease() && (reached.is_empty() || reached.iter().any(is_clear))
     }

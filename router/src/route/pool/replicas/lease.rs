@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::internal::stage::LEASE_MIN;
+use protocol::stage::LEASE_MIN;
 use servers::clock::Micros;
 
 use super::line::{QUICK_TRIES, polling_pause};

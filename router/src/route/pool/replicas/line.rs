@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::internal::stored_number;
+use protocol::stored_number;
 use servers::clock::Micros;
 
 use super::member::Member;

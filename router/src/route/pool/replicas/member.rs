@@ -56,19 +56,19 @@ impl Member {
 
     /// Whether a lost router has closed this server, so that no wait makes the key readable here.
     pub(super) fn stays_closed(&self, key: &[u8]) -> bool {
-        !self.may_read(key) && invalidation::internal::stays_closed(&self.ledger, &self.account)
+        !self.may_read(key) && self.ledger.stays_closed(&self.account)
     }
 
     /// Whether another router's write has just put a hold on the key here.
     pub(super) fn is_held(&self, key: &[u8]) -> bool {
-        invalidation::internal::is_held(&self.ledger, &self.account, key)
+        self.ledger.is_key_held(&self.account, key)
     }
 
     /// Whether a write that could not read this server should try again, because the read lease is being renewed.
     /// For the `last_copy` it waits in any case: a server that returns is closed until its pending deletes are applied.
     pub(super) fn is_readable_soon(&self, key: &[u8], last_copy: bool, now: Micros) -> bool {
         let since = self.lease_lacks_since.get().unwrap_or(now);
-        let waits = last_copy || !invalidation::internal::has_read_lease(&self.ledger, &self.account);
+        let waits = last_copy || !self.ledger.has_read_lease(&self.account);
         self.lease_lacks_since.set(waits.then_some(since));
         waits && now < since.after(LEASE_WAIT) || self.may_read(key)
     }
@@ -76,7 +76,7 @@ impl Member {
     /// Whether the server takes the steps of [staged writes](super::staged).
     #[inline]
     pub(super) fn has_stages(&self) -> bool {
-        !self.changes_keys && invalidation::internal::has_stages(&self.account)
+        !self.changes_keys && self.account.has_stages()
     }
 
     /// Whether the server may lack items that the other owners have.

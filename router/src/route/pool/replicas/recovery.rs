@@ -11,7 +11,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::internal::stage::{Answer, Step, id_of, is_id};
+use protocol::stage::{Answer, Step, id_of, is_id};
 use servers::clock::Micros;
 
 use super::lease::KeyLease;

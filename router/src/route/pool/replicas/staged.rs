@@ -21,8 +21,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use invalidation::internal::may_need_refill;
-use protocol::internal::stage::{Answer, LEASE_MIN, Step, id_of};
+use protocol::stage::{Answer, LEASE_MIN, Step, id_of};
 use servers::clock::{self, Micros};
 
 use super::member::{Member, ask_all, may_have_done};
@@ -101,7 +100,7 @@ pub(super) fn obstacle(replicas: &[&Member], key: &[u8]) -> Option<WritePath> {
             && !member.is_filling()
             && !member.has_failed.get()
             && !member.account.is_set_aside()
-            && !may_need_refill(&member.account)
+            && !member.account.may_need_refill()
     };
     if replicas.len() < 2 || !replicas.iter().all(|member| member.has_stages()) {
         Some(WritePath::Servers)

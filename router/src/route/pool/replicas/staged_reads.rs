@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::internal::stage::{Answer, LEASE_TTL, Step};
+use protocol::stage::{Answer, LEASE_TTL, Step};
 
 use super::get_deadline::GetDeadline;
 use super::member::Member;

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
-use invalidation::internal::{has_had_deletes_within, is_catching_up, may_need_refill};
 use servers::clock::Micros;
 
 use super::effect::needs_value;
@@ -110,7 +109,7 @@ impl<'m> Survey<'m> {
                 .copied()
                 .filter(|member| is_set && is_well(member));
             let has_stalled =
-                |member: &&Member| cx.worker().has_seen_stall() && is_catching_up(&member.account);
+                |member: &&Member| cx.worker().has_seen_stall() && member.account.is_catching_up();
             let (survey, busy) = match well.min_by_key(has_stalled) {
                 Some(leader) => {
                     let followers = everyone
@@ -258,20 +257,23 @@ impl<'m> Survey<'m> {
         // Deletes that have come since then show that the other machine runs, or that this one was cut off.
         let has_lost_items_since = |member: &Member| {
             let down_for = cx.now().0.saturating_sub(down_at.unwrap_or_default().0);
-            is_wary && has_had_deletes_within(&member.account, Duration::from_micros(down_for))
+            is_wary
+                && member
+                    .account
+                    .has_had_deletes_within(Duration::from_micros(down_for))
         };
         let may_lack_it = |(member, held): &(&Member, Held)| match error {
             _ if host::without(host::Rule::LastCopyStays) => false,
             _ if is_wary && !looks_dead && matches!(held, Held::Placeholder(_)) => true,
-            UpstreamError::Timeout => member.is_filling() || may_need_refill(&member.account),
+            UpstreamError::Timeout => member.is_filling() || member.account.may_need_refill(),
             _ if looks_dead && !has_lost_items_since(member) => false,
-            _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => may_need_refill(&member.account),
-            _ => is_catching_up(&member.account),
+            _ if down_at.is_some_and(|at| cx.now() < at.after(STALL_MAX)) => member.account.may_need_refill(),
+            _ => member.account.is_catching_up(),
         };
         needs_last_copy(request)
             && !self.seen.is_empty()
             && match error {
-                UpstreamError::Late => !self.held.is_item() || is_catching_up(&self.leader.account),
+                UpstreamError::Late => !self.held.is_item() || self.leader.account.is_catching_up(),
                 _ => self.held.is_absent() && self.seen.iter().all(may_lack_it),
             }
     }
@@ -287,7 +289,7 @@ impl<'m> Survey<'m> {
                 && self
                     .seen
                     .iter()
-                    .all(|(member, _)| may_need_refill(&member.account))
+                    .all(|(member, _)| member.account.may_need_refill())
         };
         request.op != Op::Set
             && !self.held.is_item()
@@ -418,7 +420,7 @@ impl<'m> Reads<'m> {
         }
         // The replicas of a marker can differ, so the first one always counts.
         let may_lose_it =
-            |member: &Member| is_catching_up(&member.account) && !request.key.ends_with(MARKER_SUFFIX);
+            |member: &Member| member.account.is_catching_up() && !request.key.ends_with(MARKER_SUFFIX);
         let best = found.iter().min_by_key(|(member, held, _)| {
             (
                 !held.is_item(),

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use invalidation::internal::{RENEWAL_LATE_MAX, awaits_renewal, has_read_lease};
+use invalidation::RENEWAL_LATE_MAX;
 
 use super::get_deadline::GetDeadline;
 use super::lease::is_taken_at;
@@ -43,7 +43,7 @@ pub(super) fn awaits_outage(owners: &Owners, request: &RequestRef<'_>, worker: &
 
 /// Whether the read lease has ended, probably because its renewal waits behind the replies to clients.
 fn is_lease_delayed(holder: &Member, worker: &WorkerContext) -> bool {
-    worker.has_seen_backlog(holder.server.server_timeout) && !has_read_lease(&holder.ledger, &holder.account)
+    worker.has_seen_backlog(holder.server.server_timeout) && !holder.ledger.has_read_lease(&holder.account)
 }
 
 /// Reads through `route` again when that wait is over. `last` is the result of the first read, if it was sent.
@@ -73,7 +73,7 @@ pub(super) fn awaits_lease(owners: &Owners, request: &RequestRef<'_>, worker: &W
     let holders = owners.in_order(request.key, request.hashed).holders;
     holders
         .iter()
-        .all(|holder| awaits_renewal(&holder.account) || is_lease_delayed(holder, worker))
+        .all(|holder| holder.account.awaits_renewal() || is_lease_delayed(holder, worker))
         && !host::without(host::Rule::GetsAwaitStalls)
 }
 

@@ -22,7 +22,6 @@
 
 use std::rc::Rc;
 
-use invalidation::internal::note_lacking;
 use protocol::Exptime;
 use protocol::encode::response::NON_NUMERIC;
 use servers::clock::Micros;
@@ -892,7 +891,7 @@ impl<'m> Write<'m, '_> {
                 .map(|placed| placed.member)
                 .chain(missed.iter().copied())
             {
-                note_lacking(&member.ledger, &member.account, &request.key);
+                member.ledger.note_lacking(&member.account, &request.key);
             }
         }
         self.correct_replies(&replicas);

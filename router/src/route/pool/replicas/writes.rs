@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use invalidation::MARKER_SUFFIX;
-use invalidation::internal::has_read_lease;
 use servers::clock::Micros;
 
 use super::member::Member;
@@ -257,13 +256,13 @@ impl Writes {
         }
         let ledger = self.owners.ledger();
         let any = &self.owners.members[0].account;
-        if any.is_readable() || has_read_lease(ledger, any) {
+        if any.is_readable() || ledger.has_read_lease(any) {
             return Ok(());
         }
         renewal::await_renewal(ledger, cx).await;
         match renewal::abandoned(request, cx) {
             Some(error) => Err(error),
-            None if has_read_lease(ledger, any) => Ok(()),
+            None if ledger.has_read_lease(any) => Ok(()),
             None => Err(Reply::server_error(
                 "this machine does not reach half of the servers",
             )),

@@ -1,4 +1,4 @@
-//! The server as a part of `hearth serve`. These items may change in any release.
+//! The server as a part of `hearth serve`.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -104,7 +104,7 @@ impl Line {
         let config = &mut self.config;
         let limit = service::cgroup::memory_limit_bytes();
         if limit.is_some_and(|limit| limit.saturating_sub(config.memory_limit_bytes) < AMPLE_BYTES) {
-            mapped::internal::map_large_allocations();
+            mapped::map_large_allocations();
         }
         if let Some(limit) = limit
             && !self.additions.has_connection_memory

@@ -1,6 +1,4 @@
-//! Items that only cross the crates of Hearth. They promise nothing.
-
-pub mod stage;
+//! The number that `incr` and `decr` find in an item.
 
 /// Whether the byte is whitespace, as defined by C's `isspace`.
 fn is_blank(byte: u8) -> bool {

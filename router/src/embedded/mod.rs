@@ -1,5 +1,7 @@
 //! Entry points for `loadtest` and the tests: an in-process router, and the whole program as one function.
 
+pub mod member;
+
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
@@ -199,119 +201,4 @@ fn log_to_stderr(format: log::Format) -> Result<(), String> {
     // kept.
     let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();
     Ok(())
-}
-
-/// The router as a part of `hearth serve`. These items may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    use std::ffi::OsString;
-    use std::net::SocketAddr;
-    use std::sync::{Arc, OnceLock};
-
-    pub use control::internal::role::Security;
-    pub use servers::stream::Stream;
-
-    pub use crate::args::{ClientPort, OwnServer, RouterSettings};
-    use crate::args::{CommandLine, Host, Options, hints};
-    pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
-    pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
-    use crate::startup;
-    use crate::startup::running::{Running, Signals};
-
-    /// The options of a member's router.
-    #[derive(Debug)]
-    pub struct Line(CommandLine);
-
-    impl Line {
-        /// `args` are the words of `--router-args`.
-        pub fn new(settings: RouterSettings, args: &[OsString]) -> Result<Self, String> {
-            let args = std::iter::once("router".into()).chain(args.iter().cloned());
-            CommandLine::read_over(Some(settings), args)
-                .map(Self)
-                .map_err(|error| hints::explain(&error))
-        }
-
-        pub const fn options(&self) -> &Options {
-            &self.0.options
-        }
-
-        pub const fn options_mut(&mut self) -> &mut Options {
-            &mut self.0.options
-        }
-
-        /// The number of worker threads.
-        pub fn threads(&self) -> usize {
-            startup::workers::count(&self.0.options)
-        }
-
-        /// Starts the log of the whole process.
-        pub fn log_to_stderr(&self) -> Result<(), String> {
-            super::log_to_stderr(self.0.log_format)
-        }
-
-        /// Checks the configuration, and the files that the options name.
-        pub fn check(&self) -> Result<(), String> {
-            (startup::configuration(&self.0.options).map(drop)).map_err(|error| error.to_string())
-        }
-
-        /// Lowers the limit of clients, with a warning, unless the process can open `other_files` beside theirs.
-        pub fn leave_files(&mut self, other_files: u64) {
-            startup::sockets::raise_file_limit(&mut self.0.options, other_files)();
-        }
-
-        /// Closes the kept sockets that these options do not use. Returns the addresses for clients that must be free.
-        pub fn close_unused(&self, kept: &mut KeptSockets, ports: &Ports) -> Vec<SocketAddr> {
-            startup::member_sockets::close_unused(kept, &self.0.options, &ports.clients)
-        }
-
-        /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
-        pub fn start(
-            mut self,
-            identity: Identity,
-            ports: Ports,
-            kept: KeptSockets,
-            other_bytes: u64,
-        ) -> Result<Started, String> {
-            self.0.host = Some(Host {
-                presence: identity.presence.clone(),
-                own_server: identity.own_server.clone(),
-                clients: ports.clients,
-                local_admin: ports.local_admin,
-                other_bytes,
-            });
-            let ending = Arc::clone(&identity.ending);
-            let running = startup::start(self.0, Signals::Obey, Some((identity, kept)))
-                .map_err(|error| error.to_string())?;
-            report_ready();
-            Ok(Started(running, ending))
-        }
-    }
-
-    /// Where a member's router listens, besides its admin address.
-    #[derive(Debug, Clone)]
-    pub struct Ports {
-        pub clients: Vec<SocketAddr>,
-        pub local_admin: Option<SocketAddr>,
-    }
-
-    /// A running router.
-    pub struct Started(Running, Arc<OnceLock<Ending>>);
-
-    impl Started {
-        pub fn ready_line(&self) -> String {
-            super::ready_line(&self.0)
-        }
-
-        /// Returns a function that has the effect of SIGTERM on the router.
-        pub fn stopper(&self) -> Box<dyn FnOnce() + Send> {
-            let asked = Arc::clone(&self.0.stop.asked);
-            Box::new(move || asked.notify_one())
-        }
-
-        /// Waits until the router has stopped. `None` if it was asked to.
-        pub fn wait(mut self) -> Option<Ending> {
-            let failure = self.0.wait().err().map(|error| Ending::Failed(error.to_string()));
-            failure.or_else(|| self.1.get().cloned())
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! Items for Hearth's other crates. They can change in any release.
+//! Tells one start of the machine from another.
 
 /// A text that changes whenever the machine starts. `None` if the kernel does not provide one.
 pub fn boot_id() -> Option<String> {
