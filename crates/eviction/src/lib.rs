@@ -42,13 +42,6 @@ pub enum Verdict {
     Evict,
 }
 
-/// Returns the eviction queue for a new item: `Main` if its key was evicted recently, and otherwise `Small`.
-#[inline]
-#[must_use]
-pub const fn queue_for(evicted_lately: bool) -> Queue {
-    if evicted_lately { Queue::Main } else { Queue::Small }
-}
-
 /// Returns the queue that plain S3-FIFO evicts from next, given the memory that the small queue uses and the total (in any one
 /// unit).
 #[inline]
@@ -78,13 +71,6 @@ pub const fn verdict(queue: Queue, reads: u8) -> Verdict {
     }
 }
 
-/// Whether the eviction history of plain S3-FIFO keeps the key of an item that is evicted from `queue`.
-#[inline]
-#[must_use]
-pub const fn is_remembered(queue: Queue) -> bool {
-    matches!(queue, Queue::Small)
-}
-
 /// A full flash tier admits one in this many unread items. In simulations this halves the bytes written at
 /// the same hit rate.
 const UNREAD_SHARE: u64 = 4;
@@ -102,7 +88,7 @@ mod tests {
 
     #[test]
     fn an_item_stays_for_each_time_it_was_read() {
-        let mut place = (queue_for(false), 2);
+        let mut place = (Queue::Small, 2);
         let mut turns = Vec::new();
         while let Verdict::Keep { queue, reads } = verdict(place.0, place.1) {
             // Simulate two more reads during the item's first pass through the main queue.
@@ -111,8 +97,6 @@ mod tests {
             turns.push(place);
         }
         assert_eq!(turns, [(Queue::Main, 2), (Queue::Main, 1), (Queue::Main, 0)]);
-        assert!(is_remembered(Queue::Small) && !is_remembered(Queue::Main));
-        assert_eq!(queue_for(true), Queue::Main);
     }
 
     #[test]

@@ -78,12 +78,6 @@ pub fn ring_share_cv(servers: u32, points: u32) -> f64 {
     ((servers - 1.0) / (servers * points + 1.0)).sqrt()
 }
 
-/// The coefficient of variation of a server's share of `keys` keys under an even scheme (rendezvous, jump,
-/// modulo). This is pure sampling noise: `sqrt((n - 1) / K)`.
-pub fn sampled_share_cv(servers: u32, keys: u32) -> f64 {
-    (f64::from(servers - 1) / f64::from(keys)).sqrt()
-}
-
 /// For every server name in either topology, its position in the old list and in the new list.
 fn by_name<'a>(old: &'a Topology, new: &'a Topology) -> Vec<(Option<usize>, Option<usize>)> {
     let positions: HashMap<&str, usize> = new
