@@ -100,6 +100,3 @@ pub const CLAIM_FLAGS: u32 = u32::from_be_bytes(*b"HRTH");
 /// The flag that `cache-node` adds to its reply when a placeholder replaces an item with a TTL. It has that item's expiry as
 /// a Unix time of the server's own clock, so a router can store it again without rounding.
 pub const REPLACED_EXPIRY_FLAG: u8 = b'x';
-
-/// The former name of [`RequestLimits`].
-pub type Limits = RequestLimits;

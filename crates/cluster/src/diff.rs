@@ -50,12 +50,6 @@ impl Moved {
     pub fn key_fraction(&self) -> f64 {
         share(self.moved, self.total)
     }
-
-    /// The share of the total weight (usually requests) on keys whose owner changed, from 0 to 1. It is 0 if
-    /// the total weight is 0.
-    pub fn request_fraction(&self) -> f64 {
-        share(self.moved_weight, self.total_weight)
-    }
 }
 
 /// Compares the owner of each key under the old and the new placement. Each key has a weight, such as 1 or
@@ -208,7 +202,7 @@ mod tests {
                 row.name
             );
         }
-        assert!(moved.request_fraction() > 0.0 && moved.request_fraction() < 1.0);
+        assert!(moved.moved_weight > 0 && moved.moved_weight < moved.total_weight);
     }
 
     #[test]
@@ -218,6 +212,6 @@ mod tests {
             &placement(&["b"]),
             std::iter::empty::<(&[u8], u64)>(),
         );
-        assert_eq!((none.key_fraction(), none.request_fraction()), (0.0, 0.0));
+        assert_eq!((none.key_fraction(), none.moved_weight), (0.0, 0));
     }
 }

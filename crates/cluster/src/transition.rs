@@ -36,8 +36,6 @@ pub const FORMAT_OF_SEVERAL: u32 = 2;
 /// How long a placeholder on a key that is being copied lasts. Placeholders expire because the router that holds one may
 /// have died.
 pub const CLAIM_TTL: Duration = Duration::from_secs(5);
-/// The former name of [`CLAIM_TTL`].
-pub const LEASE: Duration = CLAIM_TTL;
 /// The time limit for confirming the `fence` phase. After it the change is rolled back, because writes to
 /// moving keys wait during `fence`.
 pub const FENCE_MAX: Duration = Duration::from_secs(2);
@@ -157,9 +155,6 @@ pub struct ResizeRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
 }
-
-/// The former name of [`ResizeRecord`].
-pub type Ring = ResizeRecord;
 
 /// The inputs for deciding whether a resize phase is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -636,11 +631,5 @@ mod tests {
             r#"{"format":1,"epoch":2,"phase":"fence","hash":"h","old":[{"name":"a","address":"a:1","weight":1.0},{"name":"b","address":"b:1","weight":1.0}],"new":[{"name":"b","address":"b:1","weight":1.0},{"name":"c","address":"c:1","weight":1.0}],"unclean":[],"cause":"POST /topology"}"#
         );
         assert_eq!(serde_json::from_str::<ResizeRecord>(&json).unwrap(), fence());
-    }
-
-    #[test]
-    fn the_former_name_still_works() {
-        let record = super::Ring { ..fence() };
-        assert_eq!(record, fence());
     }
 }

@@ -54,7 +54,7 @@ pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use deployment::{Deployment, Mode};
 pub use desired_state::{LEAVE, MEMBER};
 pub use member::{LEAVE_MAX, decide, next, next_with_machines};
-pub use observed::{Announced, Expected, Move, Observed, Offer, Pool, Settings as Terms, Settings};
+pub use observed::{Announced, Expected, Move, Observed, Offer, Pool, Settings};
 pub use predecessors::{Findings, Predecessors, deposed};
 pub use replicas::Copies;
 pub use round::Timers;

@@ -60,8 +60,6 @@ pub fn is_in_force(desired: &DesiredState, record: &PoolRecord) -> bool {
     !differs(desired, record) && desired.spread_after(record) == record.spread
 }
 
-pub use open_request as open_want;
-
 /// The latest requested list of a pool, if that request is still open.
 pub fn open_request<'w>(view: &'w View, seen: &'w Observed, pool: &str) -> Option<&'w DesiredState> {
     seen.wants

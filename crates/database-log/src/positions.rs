@@ -133,7 +133,8 @@ struct State {
 
 impl Positions {
     /// Whether a value under `key` is at least as new as the transaction that ends at `position`.
-    pub fn are_past(&self, position: Position, key: &[u8]) -> bool {
+    #[cfg(test)]
+    fn are_past(&self, position: Position, key: &[u8]) -> bool {
         self.include(&After(Wanted::One(position)), key)
     }
 

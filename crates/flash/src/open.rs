@@ -113,22 +113,9 @@ impl Flash {
         Locked::new(settings)?.start()
     }
 
-    /// Like `open`, but wraps the file in another device. For tests with a failing drive.
-    ///
-    /// # Errors
-    /// If the file cannot be used.
-    pub fn open_through(
-        settings: Settings,
-        device: impl FnOnce(File) -> Arc<dyn Device>,
-    ) -> Result<Self, OpenError> {
-        Locked::new(settings)?.start_through(device)
-    }
-
     /// Starts an empty tier on any device.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
-    pub fn on_device(settings: Settings, device: Arc<dyn Device>) -> io::Result<Self> {
+    #[cfg(test)]
+    pub(crate) fn on_device(settings: Settings, device: Arc<dyn Device>) -> io::Result<Self> {
         Self::start(settings, device, None)
     }
 

@@ -28,20 +28,3 @@ pub use figures::Figures;
 pub use reach::{Role, own_ip};
 pub use roster::{GossipPeer, Standing};
 pub use shell::{GossipConfig, Membership, join};
-
-/// The former name of [`GossipPeer`].
-pub type Member = GossipPeer;
-
-/// The former name of [`GossipConfig`].
-pub type Terms = GossipConfig;
-
-#[cfg(test)]
-mod tests {
-    use std::any::TypeId;
-
-    #[test]
-    fn the_former_names_still_work() {
-        assert_eq!(TypeId::of::<crate::Member>(), TypeId::of::<crate::GossipPeer>());
-        assert_eq!(TypeId::of::<crate::Terms>(), TypeId::of::<crate::GossipConfig>());
-    }
-}

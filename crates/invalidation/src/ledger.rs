@@ -465,11 +465,6 @@ impl Ledger {
         let _ = timeout(FIRST_POLL_MAX, polled).await;
     }
 
-    /// The former name of [`Self::first_poll`].
-    pub async fn first_look(&self) {
-        self.first_poll().await;
-    }
-
     /// Whether this process has learned once which deletes the other routers have pending. Until then, no key is
     /// read from any server.
     pub fn is_informed(&self) -> bool {

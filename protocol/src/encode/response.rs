@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{CRLF, space_number};
+use super::CRLF;
 use crate::response::Response;
 
 macro_rules! lines {
@@ -176,14 +176,6 @@ pub fn stat(out: &mut BytesMut, name: &[u8], value: &[u8]) {
     out.put_slice(b"STAT ");
     out.put_slice(name);
     line(out, b" ", value);
-}
-
-/// Appends `STAT name number`.
-pub fn stat_number(out: &mut BytesMut, name: &[u8], number: u64) {
-    out.put_slice(b"STAT ");
-    out.put_slice(name);
-    space_number(out, number);
-    out.put_slice(CRLF);
 }
 
 /// Appends `CLIENT_ERROR message`. The message must not hold a LF.

@@ -27,8 +27,6 @@ use super::contents::Contents;
 use super::store::{Revision, SessionId, Snapshot};
 pub use router_state::{Cause, Causes, RouterState, Standing, Wait};
 
-pub use DesiredState as Want;
-
 /// The servers that a pool should have next. The record is deleted when the pool has them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DesiredState {
