@@ -8,7 +8,7 @@ use coordination::contents::Run;
 use coordination::records::Delay;
 use coordination::store::Swap;
 
-/// The result of one call of [`next`](crate::next).
+/// The result of one call of [`decide`](crate::decide).
 #[derive(Debug, Default)]
 pub struct Decision {
     pub action: Option<Action>,

@@ -1,6 +1,6 @@
 //! Decides each step of a change of servers or routes. It has no threads, locks, sockets or clocks.
 //!
-//! [`next`] gets the records, what the router has observed, and the time. It returns at most one action, and all
+//! [`decide`] gets the records, what the router has observed, and the time. It returns at most one action, and all
 //! jobs that should run now. The router calls it after every event and once a second, so it misses no wake-up. Every
 //! action can be repeated without harm. A router without a coordinator is a cluster of one, with the
 //! differences that `deployment.rs` lists.
@@ -53,8 +53,8 @@ pub use change::differs;
 pub use decision::{Action, Cleaning, Decision, Items, Job, Outcome, Targets};
 pub use deployment::{Deployment, Mode};
 pub use desired_state::{LEAVE, MEMBER};
-pub use member::{LEAVE_MAX, decide, next, next_with_machines};
-pub use observed::{Announced, Expected, Move, Observed, Offer, Pool, Settings};
+pub use member::{LEAVE_MAX, decide};
+pub use observed::{Expected, Move, Observed, Offer, Pool, Settings};
 pub use predecessors::{Findings, Predecessors, deposed};
 pub use replicas::Copies;
 pub use round::Timers;

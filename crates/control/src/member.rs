@@ -5,7 +5,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cluster::transition::Phase;
@@ -16,48 +15,20 @@ use coordination::store::{SESSION_TTL, SessionId, Swap};
 
 use crate::decision::{Action, Decision};
 pub use crate::desired_state::LEAVE_MAX;
-use crate::observed::{Announced, Expected, Observed, Settings};
+use crate::observed::{Expected, Observed, Settings};
 use crate::round::{Round, Timers};
 use crate::{begin, change, cleaning, desired_state, replicas, routes};
 
-/// Decides what the router does next. Without a live coordinator session, it only deletes the stale items that
-/// it tracks itself.
-pub fn next(
-    settings: &Settings,
-    view: &View,
-    seen: &Observed,
-    timers: &mut Timers,
-    now: Instant,
-) -> Decision {
-    next_with_machines(settings, view, seen, &BTreeMap::new(), timers, now)
-}
-
-/// Like [`next`]. The router also publishes the IP address that it uses for each `HOST:PORT` in `machines`.
-pub fn next_with_machines(
-    settings: &Settings,
-    view: &View,
-    seen: &Observed,
-    machines: &BTreeMap<String, IpAddr>,
-    timers: &mut Timers,
-    now: Instant,
-) -> Decision {
-    let announced = Announced {
-        machines: machines.clone(),
-        ..Announced::default()
-    };
-    decide(settings, view, seen, &announced, timers, now).0
-}
-
-/// Like [`next_with_machines`], with the cause of each delay. The router's record gets all that is `announced`.
+/// Decides what the router does next, and names the cause of each delay. Without a live coordinator session, it only
+/// deletes the stale items that it tracks itself.
 pub fn decide(
     settings: &Settings,
     view: &View,
     seen: &Observed,
-    announced: &Announced,
     timers: &mut Timers,
     now: Instant,
 ) -> (Decision, Causes) {
-    let mut round = Round::new(settings, view, seen, announced, timers, now);
+    let mut round = Round::new(settings, view, seen, timers, now);
     for doubt in &seen.doubts {
         cleaning::need(&mut round, doubt.clone());
     }
@@ -156,7 +127,7 @@ fn take_part(round: &mut Round<'_>, session: SessionId) {
 /// returned from a backup, and its record may name servers that have missed writes since. Records of an earlier term
 /// are never newer, whatever their epoch.
 fn newer_record(round: &Round<'_>) -> Option<Swap> {
-    let may_be_newer = round.deployment.has_coordinator && !round.announced.is_superseded;
+    let may_be_newer = round.deployment.has_coordinator && !round.seen.is_superseded;
     if !may_be_newer || host::without(host::Rule::RecordsNeverGoBack) {
         return None;
     }
@@ -197,7 +168,6 @@ fn have_expected_routers_joined(round: &mut Round<'_>) -> bool {
 /// What this router says of itself, apart from its reasons to wait.
 fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
     let seen = round.seen;
-    let announced = round.announced;
     let pools = || seen.pools.iter();
     let discovered = pools().filter_map(|(name, pool)| Some((name.clone(), pool.found()?)));
     let replicas = pools().filter_map(|(name, pool)| Some((name.clone(), pool.several_copies()?)));
@@ -212,10 +182,10 @@ fn statement(round: &Round<'_>, session: SessionId) -> RouterState {
         addresses: round.settings.addresses,
         replicas: replicas.collect(),
         discovered: discovered.collect(),
-        machines: announced.machines.clone(),
+        machines: round.seen.machines.clone(),
         waits: Vec::new(),
-        bypassed_keys: announced.bypassed_keys.clone(),
-        flush_due_unix: announced.flush_due_unix,
+        bypassed_keys: round.seen.bypassed_keys.clone(),
+        flush_due_unix: round.seen.flush_due_unix,
         known_pools: (seen.followed.keys())
             .filter(|pool| seen.is_joining() && seen.pools.contains_key(*pool))
             .cloned()
@@ -280,7 +250,7 @@ fn holder_of(round: &Round<'_>, pool: &str) -> Option<String> {
     if !round.deployment.has_coordinator || host::without(host::Rule::EmptyDisksWait) {
         return None;
     }
-    if round.announced.known_by_absent.contains(pool) {
+    if round.seen.known_by_absent.contains(pool) {
         return Some("a router that does not reach it".to_owned());
     }
     let view = round.view;
@@ -295,7 +265,7 @@ fn holder_of(round: &Round<'_>, pool: &str) -> Option<String> {
 /// Removes the record of an earlier process of this router, so that no change waits for it.
 fn remove_predecessor(round: &mut Round<'_>) {
     let settings = round.settings;
-    let has_twin = round.announced.has_twin;
+    let has_twin = round.seen.has_twin;
     let is_predecessor = |id: &String| *id != settings.id && id.starts_with(&settings.router) && !has_twin;
     if let Some((id, ended)) = round.view.routers.iter().find(|(id, _)| is_predecessor(id)) {
         round.delete(("router", id), ended.revision);

@@ -169,6 +169,16 @@ pub struct Observed {
     pub gaps: BTreeMap<(String, String), bool>,
     /// The last outcome of each job, and when it ended.
     pub outcomes: BTreeMap<Job, (Outcome, Instant)>,
+    /// The IP address that the router uses for each `HOST:PORT`. It publishes this field and the next two in its record.
+    pub machines: BTreeMap<String, IpAddr>,
+    pub bypassed_keys: Option<String>,
+    pub flush_due_unix: Option<u64>,
+    /// Whether the router's records are of another line than the store's, so that their epochs say nothing.
+    pub is_superseded: bool,
+    /// The pools for which a router serves by a record of its own, because it does not reach the store.
+    pub known_by_absent: BTreeSet<String>,
+    /// Whether a running router has this router's id.
+    pub has_twin: bool,
 }
 
 impl Observed {
@@ -190,18 +200,4 @@ impl Observed {
     pub(crate) const fn confirmed_revision(&self) -> Revision {
         if self.is_astray { 0 } else { self.confirmed }
     }
-}
-
-/// The facts that the router passes on to its record, and those for which the public [`Observed`] has no field.
-#[derive(Debug, Clone, Default)]
-pub struct Announced {
-    pub machines: BTreeMap<String, IpAddr>,
-    pub bypassed_keys: Option<String>,
-    pub flush_due_unix: Option<u64>,
-    /// Whether the router's records are of another line than the store's, so that their epochs say nothing.
-    pub is_superseded: bool,
-    /// The pools for which a router serves by a record of its own, because it does not reach the store.
-    pub known_by_absent: BTreeSet<String>,
-    /// Whether a running router has this router's id.
-    pub has_twin: bool,
 }

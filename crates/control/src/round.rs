@@ -1,4 +1,4 @@
-//! The inputs and the growing result of one call of [`next`](crate::next).
+//! The inputs and the growing result of one call of [`decide`](crate::decide).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::decision::{Action, Decision, Job, Outcome};
 use crate::deployment::Deployment;
-use crate::observed::{Announced, Observed, Settings};
+use crate::observed::{Observed, Settings};
 
 /// The time at which each named condition was first seen, for timeouts. If these times are lost, the router
 /// only waits longer.
@@ -22,7 +22,7 @@ impl Timers {
         self.0.insert(format!("gone/{id}"), now);
     }
 
-    /// Notes for the next call of [`next`](crate::next) that the server `source` has no key list. Its copy job then
+    /// Notes for the next call of [`decide`](crate::decide) that the server `source` has no key list. Its copy job then
     /// runs until the gets of clients have moved the keys in use.
     pub fn copy_on_demand(&mut self, pool: &str, source: &str, now: Instant) {
         self.0.insert(format!("on demand/{pool}/{source}"), now);
@@ -34,7 +34,6 @@ pub(crate) struct Round<'r> {
     pub deployment: Deployment,
     pub view: &'r View,
     pub seen: &'r Observed,
-    pub announced: &'r Announced,
     pub now: Instant,
     pub decision: Decision,
     pub causes: Causes,
@@ -47,7 +46,6 @@ impl<'r> Round<'r> {
         settings: &'r Settings,
         view: &'r View,
         seen: &'r Observed,
-        announced: &'r Announced,
         timers: &'r mut Timers,
         now: Instant,
     ) -> Self {
@@ -56,7 +54,6 @@ impl<'r> Round<'r> {
             deployment: Deployment::of(settings.mode),
             view,
             seen,
-            announced,
             now,
             decision: Decision::default(),
             causes: Causes::new(),

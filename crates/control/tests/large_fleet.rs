@@ -226,7 +226,7 @@ impl Fleet {
     fn act(&mut self, at: usize, view: &Arc<View>) {
         let now = self.now;
         let router = &mut self.routers[at];
-        let decision = control::next(&router.settings, view, &router.seen, &mut router.timers, now);
+        let (decision, _) = control::decide(&router.settings, view, &router.seen, &mut router.timers, now);
         router
             .seen
             .outcomes

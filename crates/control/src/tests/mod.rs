@@ -17,7 +17,7 @@ use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 
 use crate::change::FENCES_MAX;
 use crate::desired_state::LEAVE;
-use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Settings, Timers, next};
+use crate::{Action, Items, Job, Mode, Observed, Offer, Outcome, Pool, Settings, Timers, decide};
 
 const PREFIX: &str = "/hearth/test/";
 const STEP: Duration = Duration::from_millis(250);
@@ -197,7 +197,7 @@ impl Cluster {
             view.switches.get(&seen.routes.shape.fingerprint())
         };
         seen.routes.paused = switch.map_or(0, |switch| switch.revision);
-        let decision = next(&router.settings, &view, seen, &mut router.timers, now);
+        let (decision, _) = decide(&router.settings, &view, seen, &mut router.timers, now);
         router.delays = decision
             .delays
             .into_iter()

@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use control::serving::Event;
-use control::{Action, Announced, Decision};
+use control::{Action, Decision};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
 use coordination::{LinedReport, run_link};
@@ -178,24 +178,16 @@ impl Driver {
         for id in self.shared.invalidations.given_up(has_returned) {
             self.timers.give_up(&id, now);
         }
-        let announced = Announced {
-            machines: self.hosts.in_use.published().clone(),
-            bypassed_keys: self.bypassed_keys(),
-            flush_due_unix: self.flush.due_unix(),
-            is_superseded: self.lines.differ(),
-            known_by_absent: (self.peers.out_of_touch_in_force.iter())
-                .flat_map(|other| other.epochs.keys().cloned())
-                .collect(),
-            has_twin: self.shared.twin.lock().is_some(),
-        };
-        let (mut decision, causes) = control::decide(
-            &self.place.settings,
-            &view,
-            &self.seen,
-            &announced,
-            &mut self.timers,
-            now,
-        );
+        self.seen.machines = self.hosts.in_use.published().clone();
+        self.seen.bypassed_keys = self.bypassed_keys();
+        self.seen.flush_due_unix = self.flush.due_unix();
+        self.seen.is_superseded = self.lines.differ();
+        self.seen.known_by_absent = (self.peers.out_of_touch_in_force.iter())
+            .flat_map(|other| other.epochs.keys().cloned())
+            .collect();
+        self.seen.has_twin = self.shared.twin.lock().is_some();
+        let (mut decision, causes) =
+            control::decide(&self.place.settings, &view, &self.seen, &mut self.timers, now);
         let may_act = self.serving.is_reachable()
             && self.written.is_none()
             && self.rests_until.is_none_or(|rest| rest <= now);
