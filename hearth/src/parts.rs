@@ -288,10 +288,10 @@ mod tests {
         let off = router::Options::read(["router", "-p", "off"]).unwrap();
         let (proxy, _) = lines(&["-p", "off"]).unwrap();
         assert_eq!(proxy.options().port, off.port);
-        assert_eq!(proxy.options().listen_sock_fd, off.listen_sock_fd);
+        assert!(proxy.options().is_port_off && off.is_port_off);
         let (proxy, _) = lines(&["-p", "off", "--router-args", "-p 7"]).unwrap();
         assert_eq!(proxy.options().port, 7);
-        assert!(proxy.options().listen_sock_fd.is_empty());
+        assert!(!proxy.options().is_port_off);
     }
 
     #[test]

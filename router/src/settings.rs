@@ -10,7 +10,7 @@ use protocol::RequestLimits;
 use servers::clock;
 use servers::tls::{ServerTls, Tls, Verification};
 
-use crate::args::{Advertise, CommandLine, FlushPolicy, Options, OwnServer, StateSource};
+use crate::args::{Advertise, FlushPolicy, Options, OwnServer, StateSource};
 use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
 use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
 use crate::route::config::timeouts::LocalityTimeouts;
@@ -74,8 +74,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(line: &CommandLine, threads: usize, tls: Tls) -> Self {
-        let options = &line.options;
+    pub(crate) fn new(options: &Options, threads: usize, tls: Tls) -> Self {
         let client_memory = (options.client_memory / threads).max(2 * options.max_item_size);
         Self {
             limits: RequestLimits {
@@ -84,10 +83,10 @@ impl Settings {
             },
             upstream: connection::UpstreamConfig {
                 timeouts_until_tko: options.timeouts_until_tko.max(1),
-                has_default_tko: line.has_default_tko,
-                first_probe_after: line.first_probe_after,
+                has_default_tko: options.has_default_tko,
+                first_probe_after: options.first_probe_after,
                 // The servers of members close a connection only when they stop.
-                reconnects: line.host.is_some(),
+                reconnects: options.host.is_some(),
                 max_inflight: options.max_inflight.max(1),
                 window_max_bytes: (client_memory / 8)
                     .clamp(1 << 20, 8 << 20)
@@ -114,7 +113,7 @@ impl Settings {
             replace_after: options.replace_after,
             warm_rate: options.warm_rate,
             own_keys: OwnKeys::beginning_with(options.own_keys.clone()),
-            defaults: defaults(line, &tls),
+            defaults: defaults(options, &tls),
             outside: BuildContext {
                 params: config_file::params(
                     &host_id(),
@@ -127,24 +126,23 @@ impl Settings {
             tls,
             started: clock::now(),
             options: shown_options(options, threads),
-            member: line.host.as_ref().map(|host| host.presence.clone()),
-            own_server: line.host.as_ref().and_then(|host| host.own_server.clone()),
-            state: line.state.clone(),
-            announces_at_once: line.is_installed,
-            needs_half: line.host.is_some()
+            member: options.host.as_ref().map(|host| host.presence.clone()),
+            own_server: options.host.as_ref().and_then(|host| host.own_server.clone()),
+            state: options.state_source.clone(),
+            announces_at_once: options.is_installed,
+            needs_half: options.host.is_some()
                 && options.coordinator.is_some()
-                && (line.has_default_partition
+                && (options.has_default_partition
                     || options.on_partition == coordination::records::OnPartition::Miss),
         }
     }
 }
 
 /// The defaults for all pools and routes, from the command line.
-fn defaults(line: &CommandLine, tls: &Tls) -> Defaults {
-    let options = &line.options;
+fn defaults(options: &Options, tls: &Tls) -> Defaults {
     Defaults {
         server_timeout: options.server_timeout,
-        long_timeout: line.has_default_timeout.then_some(LONG_DEFAULT),
+        long_timeout: options.has_default_timeout.then_some(LONG_DEFAULT),
         connect_timeout: options.connect_timeout,
         timeouts_until_tko: options.timeouts_until_tko,
         host_id: host_id(),

@@ -1,22 +1,20 @@
-//! Reads a whole command line. The public [`Options`] are a part of it: a new field there would break their users.
+//! Reads a whole command line, which may contain mcrouter's options, into [`Options`].
 
 use std::ffi::OsString;
-use std::time::Duration;
 
 use clap::FromArgMatches as _;
 use clap::parser::ValueSource;
 use service::logins::without_login;
 
-use super::log::Format;
-use super::member::Host;
 use super::member_settings::RouterSettings;
-use super::{LOG_FORMAT, NO_PLAIN_PORT, Options, STRICT, command, mcrouter, values};
+use super::{Options, command, mcrouter, values};
 
 /// Where a router's state directory comes from, or why it has none.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum StateSource {
     /// `--state`.
     Given,
+    #[default]
     Default,
     /// The router has port 0 or embedded nodes, or is a part of another program. No process continues its work.
     Throwaway,
@@ -26,54 +24,32 @@ pub(crate) enum StateSource {
     Unusable(String),
 }
 
-/// All options of a router.
-#[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(crate) struct CommandLine {
-    pub options: Options,
-    /// For how long a server stays marked down at least.
-    pub first_probe_after: Duration,
-    /// Whether `--check-config` fails if a promise is not kept.
-    pub is_strict: bool,
-    /// Whether `--server-timeout` and `--timeouts-until-tko` were left out. The `Options` of a program count as given.
-    pub has_default_timeout: bool,
-    pub has_default_tko: bool,
-    /// The same for `--on-partition`.
-    pub has_default_partition: bool,
-    pub log_format: Format,
-    pub host: Option<Host>,
-    pub state: StateSource,
-    /// Whether the configuration in the state directory may stand in for a file that has an error.
-    pub has_saved_config: bool,
-    /// Whether the router has an address that a restart keeps, and is no member.
-    pub is_installed: bool,
-}
+impl Options {
+    /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
+    ///
+    /// # Errors
+    /// Returns the first error in the command line, ready to print.
+    pub fn read<I, T>(args: I) -> Result<Self, clap::Error>
+    where
+        I: IntoIterator<Item = T>,
+        T: Into<OsString> + Clone,
+    {
+        Self::read_over(None, args.into_iter().map(Into::into))
+    }
 
-impl From<Options> for CommandLine {
-    fn from(options: Options) -> Self {
+    /// The options for a router inside another program. All values count as given, because the program may have set
+    /// them, and the router has no default state directory.
+    pub(crate) fn for_embedding(self) -> Self {
         Self {
-            first_probe_after: mcrouter::first_probe_after(&options.notes),
-            is_strict: false,
             has_default_timeout: false,
             has_default_tko: false,
             has_default_partition: false,
-            log_format: Format::default(),
-            host: None,
-            state: match options.spool {
+            state_source: match self.spool {
                 Some(_) => StateSource::Given,
                 None => StateSource::Throwaway,
             },
-            has_saved_config: true,
-            is_installed: false,
-            options,
+            ..self
         }
-    }
-}
-
-impl CommandLine {
-    /// `args` begin with the program's name, and may contain mcrouter's options.
-    pub(crate) fn read(args: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
-        Self::read_over(None, args)
     }
 
     /// Like [`Self::read`]. The settings of a `member` hold for the options that `args` leave out.
@@ -99,8 +75,9 @@ impl CommandLine {
             args.extend(translated.args.iter().map(OsString::from));
         }
         let matches = command().try_get_matches_from(args)?;
-        let mut options = Options::from_arg_matches(&matches)?;
+        let mut options = Self::from_arg_matches(&matches)?;
         options.notes = translated.notes;
+        options.first_probe_after = translated.first_probe_after;
         if let Some(member) = member {
             member.fill(&mut options, &matches);
         }
@@ -110,7 +87,7 @@ impl CommandLine {
             .flatten()
             .any(|port| port.to_str().is_some_and(values::is_off))
         {
-            options.listen_sock_fd.push(NO_PLAIN_PORT);
+            options.is_port_off = true;
         }
         for list in [
             &mut options.sharded,
@@ -124,7 +101,7 @@ impl CommandLine {
                 list.retain(|name| !name.is_empty());
             }
         }
-        let state = if options.asynclog_disable {
+        options.state_source = if options.asynclog_disable {
             options.spool = None;
             StateSource::Disabled
         } else if options.spool.is_some() {
@@ -133,19 +110,10 @@ impl CommandLine {
             StateSource::Default
         };
         let is_default = |option| matches.value_source(option) == Some(ValueSource::DefaultValue);
-        Ok(Self {
-            options,
-            first_probe_after: translated.first_probe_after,
-            is_strict: matches.get_flag(STRICT),
-            has_default_timeout: is_default("server_timeout"),
-            has_default_tko: is_default("timeouts_until_tko"),
-            has_default_partition: is_default("on_partition"),
-            log_format: matches.get_one(LOG_FORMAT).copied().unwrap_or_default(),
-            host: None,
-            state,
-            has_saved_config: true,
-            is_installed: false,
-        })
+        options.has_default_timeout = is_default("server_timeout");
+        options.has_default_tko = is_default("timeouts_until_tko");
+        options.has_default_partition = is_default("on_partition");
+        Ok(options)
     }
 }
 
@@ -159,6 +127,6 @@ fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
     if hidden == args {
         return error;
     }
-    let again = CommandLine::read_words(None, hidden).err();
+    let again = Options::read_words(None, hidden).err();
     again.unwrap_or_else(|| clap::Error::new(error.kind()))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use super::{FlushPolicy, NO_PLAIN_PORT, Options, OwnZone, values};
+use super::{FlushPolicy, Options, OwnZone, values};
 
 /// The value of `-p`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl RouterSettings {
                 Some(ClientPort::Number(port)) => options.port = port,
                 Some(ClientPort::Off) => {
                     options.port = 0;
-                    options.listen_sock_fd.push(NO_PLAIN_PORT);
+                    options.is_port_off = true;
                 }
                 None => {}
             }

@@ -13,7 +13,6 @@ mod values;
 pub(crate) mod warnings;
 mod zone;
 
-use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use std::time::Duration;
 pub use advertise::Advertise;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
-pub(crate) use command_line::{CommandLine, StateSource};
+pub(crate) use command_line::StateSource;
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 pub(crate) use member::Host;
@@ -45,14 +44,6 @@ pub(crate) const CONNECTIONS_MAX: usize = 64;
 pub(crate) const CLIENTS_BY_DEFAULT: usize = 65_536;
 /// The most copies that a pool keeps of each key.
 pub(crate) const REPLICAS_MAX: usize = 16;
-
-/// Stands for `-p off` in `listen_sock_fd`. A new field would break programs that build [`Options`] themselves.
-const NO_PLAIN_PORT: i32 = -1;
-
-/// The id of `--strict`, for which [`Options`] have no field.
-const STRICT: &str = "strict";
-/// The same for `--log-format`.
-const LOG_FORMAT: &str = "log-format";
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {
@@ -804,6 +795,19 @@ pub struct Options {
     /// Example: --admin-host router.example.com
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = heading::ADMIN, hide_short_help = true)]
     pub admin_host: Vec<String>,
+    /// Format of log lines: text or json
+    ///
+    /// With json, each line is one object. The environment variable ROUTER_LOG sets the level.
+    ///
+    /// Example: --log-format json
+    #[arg(
+        long,
+        default_value = "text",
+        hide_possible_values = true,
+        value_name = "FORMAT"
+    )]
+    #[arg(help_heading = heading::ADMIN, hide_short_help = true)]
+    pub(crate) log_format: log::Format,
 
     /// Check the configuration and exit
     ///
@@ -855,10 +859,42 @@ pub struct Options {
     /// Example: --schema > router.schema.json
     #[arg(long, help_heading = heading::CHECKS, hide_short_help = true)]
     pub schema: bool,
+    /// Let --check-config fail on stale reads or cold resizes
+    ///
+    /// The exit code is 1 if the configuration allows either: the check then says `fresh: no` or `warm: no`.
+    ///
+    /// Example: -c router.json --state /var/lib/hearth --check-config --strict
+    #[arg(long, requires = "check_config", help_heading = heading::CHECKS, hide_short_help = true)]
+    pub strict: bool,
 
     /// Notes for the log about options that have another name here, or no effect.
     #[arg(skip)]
     pub notes: Vec<String>,
+    /// Whether `-p off` forbids clients on TCP without TLS.
+    #[arg(skip)]
+    pub is_port_off: bool,
+    /// For how long a server stays marked down at least: mcrouter's `--probe-timeout-initial`.
+    #[arg(skip)]
+    pub(crate) first_probe_after: Duration,
+    /// Whether `--server-timeout` was left out.
+    #[arg(skip)]
+    pub(crate) has_default_timeout: bool,
+    /// Whether `--timeouts-until-tko` was left out.
+    #[arg(skip)]
+    pub(crate) has_default_tko: bool,
+    /// Whether `--on-partition` was left out.
+    #[arg(skip)]
+    pub(crate) has_default_partition: bool,
+    #[arg(skip)]
+    pub(crate) host: Option<Host>,
+    #[arg(skip)]
+    pub(crate) state_source: StateSource,
+    /// Whether the configuration in the state directory may stand in for a file that has an error.
+    #[arg(skip = true)]
+    pub(crate) has_saved_config: bool,
+    /// Whether the router has an address that a restart keeps, and is no member.
+    #[arg(skip)]
+    pub(crate) is_installed: bool,
 }
 
 const EXAMPLES: &str = "\
@@ -876,36 +912,11 @@ fn command() -> Command {
         .short('V')
         .long("version")
         .action(ArgAction::Version);
-    let strict = Arg::new(STRICT)
-        .long(STRICT)
-        .action(ArgAction::SetTrue)
-        .requires("check_config");
-    let about_strict = "Let --check-config fail on stale reads or cold resizes";
     let printed = [
-        strict.hide_short_help(true).help(about_strict).long_help(format!(
-            "{about_strict}\n\nThe exit code is 1 if the configuration allows either: the check then says \
-             `fresh: no` or `warm: no`.\n\n\
-             Example: -c router.json --state /var/lib/hearth --check-config --strict"
-        )),
         help.help("Print help: -h in short, --help in full"),
         version.help("Print the version and exit"),
     ];
-    let about_log_format = "Format of log lines: text or json [default: text]";
-    let log_format = Arg::new(LOG_FORMAT)
-        .long(LOG_FORMAT)
-        .value_name("FORMAT")
-        .value_parser(clap::value_parser!(log::Format))
-        .hide_possible_values(true)
-        .hide_short_help(true)
-        .help_heading(heading::ADMIN)
-        .help(about_log_format)
-        .long_help(format!(
-            "{about_log_format}\n\nWith json, each line is one object. The environment variable ROUTER_LOG sets the level.\n\n\
-             Example: --log-format json"
-        ));
-    let command = Options::command()
-        .arg(log_format)
-        .args(printed.map(|option| option.help_heading(heading::CHECKS)));
+    let command = Options::command().args(printed.map(|option| option.help_heading(heading::CHECKS)));
     command.mut_args(|option| {
         let text = |help: Option<&StyledStr>| help.map(ToString::to_string).unwrap_or_default();
         let first = text(option.get_help());
@@ -959,33 +970,6 @@ pub enum FlushPolicy {
 }
 
 impl Options {
-    /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
-    ///
-    /// # Errors
-    /// Returns the first error in the command line, ready to print.
-    pub fn read<I, T>(args: I) -> Result<Self, clap::Error>
-    where
-        I: IntoIterator<Item = T>,
-        T: Into<OsString> + Clone,
-    {
-        CommandLine::read(args.into_iter().map(Into::into)).map(|line| line.options)
-    }
-
-    /// Whether the router accepts clients on TCP without TLS. `-p off` turns that off.
-    pub(crate) fn has_plain_port(&self) -> bool {
-        !self.listen_sock_fd.contains(&NO_PLAIN_PORT)
-    }
-
-    /// The file descriptors of `--listen-sock-fd`.
-    pub(crate) fn inherited_sockets(&self) -> Vec<i32> {
-        Vec::from_iter(
-            self.listen_sock_fd
-                .iter()
-                .copied()
-                .filter(|fd| *fd != NO_PLAIN_PORT),
-        )
-    }
-
     /// Returns what `flush_all` does. With `--config` it is denied by default, because other programs may use
     /// the same servers.
     #[must_use]

@@ -63,7 +63,7 @@ pub(crate) fn of(options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(
         without_effect.map(|(_, option, why)| format!("{option} has no effect, because {why}")),
     );
-    if options.tls_client_ca.is_some() && has_tls && options.has_plain_port() {
+    if options.tls_client_ca.is_some() && has_tls && !options.is_port_off {
         warnings.push(
             "clients need no certificate on the plain port, in spite of --tls-client-ca: close it with -p off".to_owned(),
         );

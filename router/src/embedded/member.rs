@@ -8,7 +8,7 @@ pub use control::role::Security;
 pub use servers::stream::Stream;
 
 pub use crate::args::{ClientPort, OwnServer, RouterSettings};
-use crate::args::{CommandLine, Host, Options, hints};
+use crate::args::{Host, Options, hints};
 pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
 pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
 use crate::startup;
@@ -16,28 +16,28 @@ use crate::startup::running::{Running, Signals};
 
 /// The options of a member's router.
 #[derive(Debug)]
-pub struct Line(CommandLine);
+pub struct Line(Options);
 
 impl Line {
     /// `args` are the words of `--router-args`.
     pub fn new(settings: RouterSettings, args: &[OsString]) -> Result<Self, String> {
         let args = std::iter::once("router".into()).chain(args.iter().cloned());
-        CommandLine::read_over(Some(settings), args)
+        Options::read_over(Some(settings), args)
             .map(Self)
             .map_err(|error| hints::explain(&error))
     }
 
     pub const fn options(&self) -> &Options {
-        &self.0.options
+        &self.0
     }
 
     pub const fn options_mut(&mut self) -> &mut Options {
-        &mut self.0.options
+        &mut self.0
     }
 
     /// The number of worker threads.
     pub fn threads(&self) -> usize {
-        startup::workers::count(&self.0.options)
+        startup::workers::count(&self.0)
     }
 
     /// Starts the log of the whole process.
@@ -47,17 +47,17 @@ impl Line {
 
     /// Checks the configuration, and the files that the options name.
     pub fn check(&self) -> Result<(), String> {
-        (startup::configuration(&self.0.options).map(drop)).map_err(|error| error.to_string())
+        (startup::configuration(&self.0).map(drop)).map_err(|error| error.to_string())
     }
 
     /// Lowers the limit of clients, with a warning, unless the process can open `other_files` beside theirs.
     pub fn leave_files(&mut self, other_files: u64) {
-        startup::sockets::raise_file_limit(&mut self.0.options, other_files)();
+        startup::sockets::raise_file_limit(&mut self.0, other_files)();
     }
 
     /// Closes the kept sockets that these options do not use. Returns the addresses for clients that must be free.
     pub fn close_unused(&self, kept: &mut KeptSockets, ports: &Ports) -> Vec<SocketAddr> {
-        startup::member_sockets::close_unused(kept, &self.0.options, &ports.clients)
+        startup::member_sockets::close_unused(kept, &self.0, &ports.clients)
     }
 
     /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.

@@ -12,7 +12,7 @@ use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::args::{CommandLine, Options, hints, log};
+use crate::args::{Options, hints, log};
 use crate::database::sample;
 use crate::net::inherited;
 use crate::startup;
@@ -58,7 +58,7 @@ impl Handle {
 /// # Errors
 /// A bad configuration, or an address that cannot be listened on.
 pub fn start(options: Options) -> anyhow::Result<Handle> {
-    let running = startup::start(options.into(), Signals::Ignore, None)?;
+    let running = startup::start(options.for_embedding(), Signals::Ignore, None)?;
     Ok(Handle { running })
 }
 
@@ -71,8 +71,8 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    let mut line = match CommandLine::read(args.into_iter().map(Into::into)) {
-        Ok(line) => line,
+    let mut options = match Options::read(args) {
+        Ok(options) => options,
         Err(error) => {
             use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
             if matches!(error.kind(), DisplayHelp | DisplayVersion) {
@@ -82,12 +82,12 @@ where
             return ExitCode::from(BAD_CONFIG);
         }
     };
-    if let Some(output) = one_shot_output(&line.options) {
+    if let Some(output) = one_shot_output(&options) {
         return output.map_or_else(|why| refuse(&why), |text| answer(&text));
     }
-    if line.options.check_config {
-        return match check_config::check(&line.options) {
-            Ok(checked) if line.is_strict && !checked.unkept.is_empty() => {
+    if options.check_config {
+        return match check_config::check(&options) {
+            Ok(checked) if options.strict && !checked.unkept.is_empty() => {
                 eprintln!(
                     "router: --strict: these routes and options are not {}",
                     checked.unkept.join(" and not ")
@@ -98,14 +98,14 @@ where
             Err(why) => refuse(&why),
         };
     }
-    if let Err(why) = log_to_stderr(line.log_format) {
+    if let Err(why) = log_to_stderr(options.log_format) {
         return refuse(&why);
     }
-    if line.options.inherited_sockets().is_empty() {
+    if options.listen_sock_fd.is_empty() {
         let systemds = inherited::systemds(std::process::id(), |name| std::env::var(name).ok());
-        line.options.listen_sock_fd.extend(systemds);
+        options.listen_sock_fd.extend(systemds);
     }
-    match startup::start(line, Signals::Obey, None) {
+    match startup::start(options, Signals::Obey, None) {
         Ok(mut running) => {
             let _ = service::print(&(ready_line(&running) + "\n"));
             match running.wait() {

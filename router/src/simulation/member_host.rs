@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::cache_server::CacheServer;
 use super::coordinator::{self, Calls};
 use super::link::Neighbour;
-use crate::args::{CommandLine, Host, OwnZone};
+use crate::args::{Host, Options, OwnZone};
 use crate::member::{Identity, Neighbours, SavedItems, Surveyor, Wishes};
 use crate::role::{Role, Seal};
 
@@ -44,7 +44,7 @@ impl MemberStart {
     /// Takes the steps of `hearth serve` before its router starts.
     pub(super) async fn prepare(
         self,
-        line: &mut CommandLine,
+        options: &mut Options,
         calls: &Calls,
         state: &Path,
     ) -> Result<Identity, String> {
@@ -84,12 +84,12 @@ impl MemberStart {
             zone: self.name.clone(),
             ..Default::default()
         }));
-        line.options.config = None;
-        line.options.zone = Some(OwnZone::Named(self.name));
-        identity.configure(&mut line.options).await;
-        line.has_default_partition = true;
+        options.config = None;
+        options.zone = Some(OwnZone::Named(self.name));
+        identity.configure(options).await;
+        options.has_default_partition = true;
         let neighbour = Neighbour::new((ip, SERVER_PORT).into());
-        line.host = Some(Host {
+        options.host = Some(Host {
             own_server: if self.dials {
                 None
             } else {

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::coordinator::{self, Calls, Host};
 use super::member_host::MemberStart;
 use super::plan::{Cluster, Coordinator, Extra, Pool};
-use crate::args::{self, CommandLine, Options};
+use crate::args::{self, Options};
 use crate::control::Control;
 use crate::member::Membership;
 use crate::shared::Shared;
@@ -202,7 +202,7 @@ impl RouterProcess {
     async fn run(&self, machine: Machine, mut start: Start) -> Result<(), StartError> {
         let mut options = options(&start, machine);
         (start.edit_options)(&mut options);
-        let mut line = CommandLine::from(options);
+        let mut options = options.for_embedding();
         let mut name = machine.name();
         let mut member = None;
         let mut home = name.clone();
@@ -210,12 +210,11 @@ impl RouterProcess {
         if let Some(own) = start.member.take() {
             name = own.name.clone();
             home = format!("{} {}", own.name, machine.address());
-            let prepared = own.prepare(&mut line, &start.calls, Path::new(STATE)).await;
+            let prepared = own.prepare(&mut options, &start.calls, Path::new(STATE)).await;
             member = Some(prepared.map_err(StartError::Embedded)?);
         }
-        let options = line.options.clone();
         let disk = Disk::start().map_err(StartError::Thread)?;
-        let checked = Checked::new(&line, start.cluster.workers, &[], &disk)?;
+        let checked = Checked::new(&options, start.cluster.workers, &[], &disk)?;
         let listener = Listener::bind(PORT);
         let ledger = ledger::open(&options, &checked.settings, &disk, &home)?;
         let addresses = Addresses {

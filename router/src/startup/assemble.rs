@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use super::cluster::Coordination;
 use super::error::StartError;
 use super::{cluster, configuration};
-use crate::args::{CommandLine, Options};
+use crate::args::Options;
 use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
 use crate::database::Database;
 use crate::role;
@@ -61,19 +61,18 @@ pub(crate) struct Assembled {
 impl Checked {
     /// Reads the files that the options name. It uses the embedded `nodes` if no other servers are given.
     pub(crate) fn new(
-        line: &CommandLine,
+        options: &Options,
         threads: usize,
         nodes: &[Handle],
         disk: &Disk,
     ) -> Result<Self, StartError> {
-        let options = &line.options;
-        let settings = Arc::new(Settings::new(line, threads, options.load_tls()?));
+        let settings = Arc::new(Settings::new(options, threads, options.load_tls()?));
         let live = LiveState::new(options, &settings.tls);
         let database = Database::new(options, live.positions.clone(), Arc::clone(&live.markers))?;
         let users = users(options)?;
         let etcd = cluster::etcd(options, &settings.tls)?;
         let names = cluster::resolver(options, &live, etcd.clone())?;
-        let (origin, config, status) = configuration::find(line, &settings, &live, &names, nodes, disk)?;
+        let (origin, config, status) = configuration::find(options, &settings, &live, &names, nodes, disk)?;
         Ok(Self {
             file: origin.file.map(|file| ConfigFile::new(file, origin.files)),
             settings,

@@ -10,7 +10,7 @@ use servers::clock;
 use tracing::error;
 
 use super::error::StartError;
-use crate::args::{CommandLine, Options};
+use crate::args::Options;
 use crate::control::Saved;
 use crate::route::config::check::ConfigError;
 use crate::route::config::live_state::LiveState;
@@ -71,12 +71,11 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
 
 /// The last valid configuration from the state directory, for a start with an invalid file.
 fn last_good(
-    line: &CommandLine,
+    options: &Options,
     disk: &Disk,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
 ) -> Option<(ConfigOrigin, Config)> {
-    let options = &line.options;
-    let file = config_path(options).filter(|_| line.has_saved_config)?;
+    let file = config_path(options).filter(|_| options.has_saved_config)?;
     let source = Saved::load(disk.files(), options.spool.as_deref())
         .configurations
         .pop()?;
@@ -94,7 +93,7 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
     let embedded: Vec<String> = (1..=options.embedded.unwrap_or(0))
         .map(|number| format!("node{number}=127.0.0.1:{number}"))
         .collect();
-    let settings = Settings::new(&options.clone().into(), 1, options.load_tls()?);
+    let settings = Settings::new(&options.clone().for_embedding(), 1, options.load_tls()?);
     let origin = origin(options, &settings, &embedded)?;
     let live = LiveState::new(options, &settings.tls);
     Config::check(origin.source, &settings.defaults, &live, 1)
@@ -111,7 +110,7 @@ fn place(error: ConfigError, file: Option<&PathBuf>) -> ConfigError {
 
 /// Checks the configuration `named`. If it is invalid, returns the last valid one together with the error.
 fn usable(
-    line: &CommandLine,
+    options: &Options,
     disk: &Disk,
     named: Result<ConfigOrigin, StartError>,
     check: impl Fn(&Value) -> Result<Config, ConfigError>,
@@ -123,7 +122,7 @@ fn usable(
     match checked {
         Ok((origin, config)) => Ok((origin, config, None)),
         Err(why) => {
-            let Some((origin, config)) = last_good(line, disk, check) else {
+            let Some((origin, config)) = last_good(options, disk, check) else {
                 return Err(why);
             };
             error!(%why, "the configuration has an error: using the last valid one. Correct the file and send SIGHUP");
@@ -135,7 +134,7 @@ fn usable(
 /// The configuration to start with, its origin and its status. It uses the embedded `nodes` if no other
 /// servers are given.
 pub(super) fn find(
-    line: &CommandLine,
+    options: &Options,
     settings: &Settings,
     live: &LiveState,
     names: &Resolver,
@@ -146,8 +145,8 @@ pub(super) fn find(
     let embedded: Vec<String> = nodes
         .map(|(index, node)| format!("node{}={}", index + 1, node.addr()))
         .collect();
-    let named = origin(&line.options, settings, &embedded);
-    let (origin, config, refused) = usable(line, disk, named, |source| {
+    let named = origin(options, settings, &embedded);
+    let (origin, config, refused) = usable(options, disk, named, |source| {
         Config::check_with_names(&source.clone().into(), &settings.defaults, live, names, 1)
     })?;
     // The configuration of a member lists only its own server, which is too few for its replicas.

@@ -112,7 +112,7 @@ fn divide_for_member(options: &mut Options, free_bytes: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{client_bytes, divide_for_member, pending_bytes};
-    use crate::args::CommandLine;
+    use crate::args::Options;
 
     #[test]
     fn a_member_runs_the_threads_that_its_memory_has_room_for() {
@@ -123,8 +123,8 @@ mod tests {
             (30, 1, true),
             (20, 1, false),
         ] {
-            let words = "router -t 4 -I 1m --sharded a:1".split(' ').map(Into::into);
-            let mut options = CommandLine::read(words).expect("valid").options;
+            let words = "router -t 4 -I 1m --sharded a:1".split(' ');
+            let mut options = Options::read(words).expect("valid");
             let needed = divide_for_member(&mut options, free << 20);
             assert_eq!(
                 (options.threads, needed <= free << 20),

@@ -36,7 +36,7 @@ pub(super) fn lasting_address(options: &Options, inherited: &Inherited) -> Optio
         return None;
     }
     let plain = match &inherited.tcp {
-        _ if !options.has_plain_port() => None,
+        _ if options.is_port_off => None,
         Some(socket) => socket.local_addr().ok(),
         None => Some(SocketAddr::new(options.listen, options.port)),
     };

@@ -20,16 +20,15 @@ use crate::worker::listener::{self, Listeners, Place};
 
 /// The sockets of `--listen-sock-fd` or of a socket unit. They replace the plain port.
 fn passed(options: &Options) -> Vec<RawFd> {
-    let given = options.inherited_sockets();
-    if given.is_empty() {
+    if options.listen_sock_fd.is_empty() {
         service_manager::of_socket_unit()
     } else {
-        given
+        options.listen_sock_fd.clone()
     }
 }
 
 fn plain_addresses<'c>(options: &Options, clients: &'c [SocketAddr]) -> &'c [SocketAddr] {
-    if options.has_plain_port() { clients } else { &[] }
+    if options.is_port_off { &[] } else { clients }
 }
 
 fn tls_addresses(options: &Options, clients: &[SocketAddr]) -> Vec<SocketAddr> {

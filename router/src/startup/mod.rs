@@ -29,7 +29,7 @@ use running::{Running, Signals, Stop, Vital};
 use service::admin::{Access, Token};
 use tracing::{info, warn};
 
-use crate::args::{CommandLine, Options, warnings};
+use crate::args::{Options, warnings};
 use crate::member::Identity;
 use crate::net::inherited::Inherited;
 use crate::net::service_manager::{self, KeptSockets};
@@ -44,29 +44,28 @@ pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {
 
 /// Starts the router with all its threads. The router is accepting clients when this returns.
 pub(crate) fn start(
-    mut line: CommandLine,
+    mut options: Options,
     signals: Signals,
     member: Option<(Identity, KeptSockets)>,
 ) -> Result<Running, StartError> {
     let (member, kept) = member.unzip();
-    let warn_of_file_limit = sockets::raise_file_limit(&mut line.options, 0);
+    let warn_of_file_limit = sockets::raise_file_limit(&mut options, 0);
     let mut warn_of_memory_limit = None;
-    match &line.host {
-        Some(host) if host.other_bytes > 0 => container::fit_member(&mut line.options, host.other_bytes),
-        _without_a_server => warn_of_memory_limit = Some(container::fit_memory(&mut line.options)),
+    match options.host.as_ref().map(|host| host.other_bytes) {
+        Some(other_bytes @ 1..) => container::fit_member(&mut options, other_bytes),
+        _without_a_server => warn_of_memory_limit = Some(container::fit_memory(&mut options)),
     }
-    line.options.notes.iter().for_each(|note| info!("{note}"));
-    let inherited = match line.host {
+    options.notes.iter().for_each(|note| info!("{note}"));
+    let inherited = match options.host {
         Some(_) => Inherited::default(),
-        None => sockets::inherit(&line.options)?,
+        None => sockets::inherit(&options)?,
     };
-    let default_state = state::choose(&mut line, &inherited);
-    let threads = workers::count(&line.options);
-    let nodes = embedded_nodes(&line.options)?;
+    let default_state = state::choose(&mut options, &inherited);
+    let threads = workers::count(&options);
+    let nodes = embedded_nodes(&options)?;
     let disk = Disk::start().map_err(StartError::Thread)?;
-    let checked = Checked::new(&line, threads, &nodes, &disk)?;
-    let options = line.options;
-    let around = line.host;
+    let checked = Checked::new(&options, threads, &nodes, &disk)?;
+    let around = options.host.take();
     own_address::check(&options, &checked.config)?;
 
     let access = Access {
@@ -157,7 +156,7 @@ pub(crate) fn start(
     };
     let background = start_background(background, &vital)?;
     service_manager::store(&sockets.to_store);
-    state::log(&line.state, default_state.as_ref());
+    state::log(&options.state_source, default_state.as_ref());
     warn_of_file_limit();
     warnings::of(&options)
         .iter()

@@ -13,7 +13,7 @@ use crate::route::tree::Config;
 /// Two cases only get a warning. A file may have a pool of routers that this one does not use. And the kernel may
 /// forward an address of this machine to another, as it does for a service of Kubernetes.
 pub(super) fn check(options: &Options, config: &Config) -> Result<(), StartError> {
-    if !options.has_plain_port() || !options.inherited_sockets().is_empty() {
+    if options.is_port_off || !options.listen_sock_fd.is_empty() {
         return Ok(());
     }
     let own = SocketAddr::new(options.listen, options.port);

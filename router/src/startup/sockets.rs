@@ -69,7 +69,7 @@ pub(super) struct Sockets {
 
 /// Takes the sockets that were open before the router began.
 pub(super) fn inherit(options: &Options) -> Result<Inherited, StartError> {
-    inherited::take(&options.inherited_sockets()).map_err(|source| StartError::Listen {
+    inherited::take(&options.listen_sock_fd).map_err(|source| StartError::Listen {
         addr: "an inherited socket".to_owned(),
         source,
     })
@@ -85,7 +85,7 @@ pub(super) fn listen(options: &Options, inherited: Inherited, threads: usize) ->
     let at = |addr: String| move |source| StartError::Listen { addr, source };
     let open = |addr| or_ipv4(addr, |addr| listener::listeners(addr, threads, place));
     let tcp = match inherited.tcp {
-        _ if !options.has_plain_port() => Ok(Vec::new()),
+        _ if options.is_port_off => Ok(Vec::new()),
         // All workers share the inherited socket, because no second one can bind its port.
         Some(tcp) => (0..threads).map(|_| tcp.try_clone()).collect(),
         None => open(wanted),

@@ -9,26 +9,26 @@ use tracing::{error, info, warn};
 use super::default_state::{self, DefaultState, Places};
 use super::error::StartError;
 use super::{configuration, takeover};
-use crate::args::{CommandLine, Options, StateSource};
+use crate::args::{Options, StateSource};
 use crate::control::Saved;
 use crate::net::inherited::Inherited;
 use crate::route::tree::Config;
 
 /// Puts the default directory into `line`, if that asks for one. Its previous router may still be running.
-pub(super) fn choose(line: &mut CommandLine, sockets: &Inherited) -> Option<DefaultState> {
-    let address = default_state::lasting_address(&line.options, sockets);
-    line.is_installed = address.is_some() && line.host.is_none() && line.state != StateSource::Throwaway;
-    if line.state != StateSource::Default || line.options.spool.is_some() {
+pub(super) fn choose(options: &mut Options, sockets: &Inherited) -> Option<DefaultState> {
+    let address = default_state::lasting_address(options, sockets);
+    options.is_installed =
+        address.is_some() && options.host.is_none() && options.state_source != StateSource::Throwaway;
+    if options.state_source != StateSource::Default || options.spool.is_some() {
         return None;
     }
     let Some(address) = address else {
-        line.state = StateSource::Throwaway;
+        options.state_source = StateSource::Throwaway;
         return None;
     };
-    let inherited = (line.options.take_over.as_deref())
+    let inherited = (options.take_over.as_deref())
         .and_then(|predecessor| {
-            let token = line
-                .options
+            let token = options
                 .admin_token
                 .as_deref()
                 .and_then(|file| Token::new(file).ok());
@@ -38,20 +38,20 @@ pub(super) fn choose(line: &mut CommandLine, sockets: &Inherited) -> Option<Defa
     let chosen = match (Places::of_this_process(&address), inherited) {
         (Ok(places), inherited) => places.choose(inherited),
         (Err(_no_home), Some(inherited)) => {
-            line.options.spool = Some(inherited);
+            options.spool = Some(inherited);
             return None;
         }
         (Err(error), None) => Err(error),
     };
     match chosen {
         Ok(state) => {
-            let config = configuration::config_path(&line.options);
-            line.has_saved_config = state.was_started_from(config.as_deref());
-            line.options.spool = Some(state.path.clone());
+            let config = configuration::config_path(options);
+            options.has_saved_config = state.was_started_from(config.as_deref());
+            options.spool = Some(state.path.clone());
             Some(state)
         }
         Err(error) => {
-            line.state = StateSource::Unusable(format!("it has no state directory ({error})"));
+            options.state_source = StateSource::Unusable(format!("it has no state directory ({error})"));
             None
         }
     }

@@ -33,18 +33,6 @@ const CERTIFICATE_OPTIONS: [(&str, &str, &str); 2] = [
     ("--pem-key-path", "--tls-key", "--tls-upstream-key"),
 ];
 
-/// Begins the note that has the value of `--probe-timeout-initial`.
-const FIRST_PROBE: &str = "a server that is marked down gets its first probe after ";
-
-/// The last value of `--probe-timeout-initial` in the `notes` of a translation, or else 0. The public `Options` have
-/// no field for it, so this is for programs that start a router with them.
-pub(super) fn first_probe_after(notes: &[String]) -> Duration {
-    let written = notes.iter().rev().find_map(|note| note.strip_prefix(FIRST_PROBE));
-    written
-        .and_then(|time| service::amount::time(time).ok())
-        .unwrap_or_default()
-}
-
 /// The command-line arguments that have not been translated yet.
 type Rest<'a> = Peekable<&'a mut dyn Iterator<Item = String>>;
 
@@ -214,7 +202,10 @@ impl McrouterArgs {
                 });
                 let time = time.map_err(|why| format!("--{name}: {why}"))?;
                 self.first_probe_after = time;
-                self.notes.push(format!("{FIRST_PROBE}{}ms", time.as_millis()));
+                self.notes.push(format!(
+                    "a server that is marked down gets its first probe after {}ms",
+                    time.as_millis()
+                ));
             }
             Threads => {
                 let value = value()?;
