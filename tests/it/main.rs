@@ -37,7 +37,6 @@ mod failed_writes;
 mod failover;
 mod failover_route;
 mod flash;
-mod former_names;
 mod gossip_membership;
 mod gossip_network;
 mod guards;

@@ -26,7 +26,6 @@ use crate::manual::{pages, root};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WRITTEN: &str = "<!-- `just reference` writes this page from the programs. -->";
-const FORMER_NAMES: &str = include_str!("../../docs/reference/former-names.md");
 /// The heading of the options that several commands of `loadtest` end with.
 const SHARED_GROUP: &str = "Authentication and TLS:";
 const SERVICES: [&str; 2] = ["cache-node", "router"];
@@ -197,7 +196,7 @@ fn with_all_metrics(directory: &TempDir, database: &TcpListener) -> [Process; 4]
     ]
 }
 
-/// A table of the metrics in Prometheus's text format, without their former names.
+/// A table of the metrics in Prometheus's text format.
 fn table_of_metrics(served: &str) -> String {
     let comments = |start: &str| -> BTreeMap<&str, &str> {
         let lines = served.lines();
@@ -208,14 +207,12 @@ fn table_of_metrics(served: &str) -> String {
     let kinds = comments("# TYPE ");
     let mut table = "| metric | type | meaning |\n|---|---|---|\n".to_owned();
     for (name, meaning) in comments("# HELP ") {
-        if !meaning.starts_with("Renamed to ") {
-            let _ = writeln!(
-                table,
-                "| `{name}` | {} | {} |",
-                kinds[name],
-                meaning.trim_end_matches('.')
-            );
-        }
+        let _ = writeln!(
+            table,
+            "| `{name}` | {} | {} |",
+            kinds[name],
+            meaning.trim_end_matches('.')
+        );
     }
     table
 }
@@ -243,7 +240,7 @@ fn the_page_of_metrics_has_those_that_are_served() {
     let member = String::from_iter(of_its_router);
     let text = format!(
         "# Metrics\n\n{WRITTEN}\n\nEach program serves its metrics at `/metrics` of its `--admin` address. Some \
-         appear only with the option that they describe. Some also have a [former name](former-names.md).\n\n\
+         appear only with the option that they describe.\n\n\
          ## cache-node\n\n{}\n## router\n\n{}",
         table_of_metrics(&node),
         table_of_metrics(&(router + &ejecting + &member)),
@@ -252,7 +249,7 @@ fn the_page_of_metrics_has_those_that_are_served() {
 }
 
 /// The pages for users that people write, with their text. The changelog is left out, because it names what was
-/// removed. The list of former names has tests of its own.
+/// removed.
 fn written_pages() -> Vec<(PathBuf, String)> {
     let mut all = vec![root().join("README.md")];
     for directory in ["start", "operate", "reference", "how-it-works", "../ops/runbook"] {
@@ -262,9 +259,7 @@ fn written_pages() -> Vec<(PathBuf, String)> {
         let text = fs::read_to_string(&path).expect("a page");
         (path, text)
     });
-    texts
-        .filter(|(_, text)| !text.contains(WRITTEN) && text != FORMER_NAMES)
-        .collect()
+    texts.filter(|(_, text)| !text.contains(WRITTEN)).collect()
 }
 
 /// The words of a text that look like the name of a metric, or like the beginning of one.

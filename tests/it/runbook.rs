@@ -9,7 +9,6 @@ use tests::{
     client::Client,
     process::{Process, Program},
     prometheus::ops,
-    scrape,
 };
 
 fn pages() -> Vec<(String, String)> {
@@ -60,53 +59,6 @@ fn programs() -> String {
     match std::os::unix::fs::symlink(&binary, &link) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => panic!("{}: {error}", link.display()),
         _ => installed.display().to_string(),
-    }
-}
-
-/// The metrics that a text names, with `a_(b|c)` as `a_b` and `a_c`.
-fn metrics_in(text: &str) -> Vec<String> {
-    let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    let mut names = Vec::new();
-    for prefix in ["router_", "cache_node_", "memcached_"] {
-        for (start, _) in text.match_indices(prefix) {
-            if text[..start].ends_with(is_name) {
-                continue;
-            }
-            let rest = &text[start..];
-            let (name, rest) = rest.split_at(rest.find(|c| !is_name(c)).unwrap_or(rest.len()));
-            let choices = rest.strip_prefix('(').and_then(|rest| rest.split_once(')'));
-            match choices {
-                Some((choices, _)) => {
-                    names.extend(choices.split('|').map(|choice| format!("{name}{choice}")))
-                }
-                None => names.push(name.to_owned()),
-            }
-        }
-    }
-    names
-}
-
-#[test]
-fn pages_and_alerts_name_metrics_as_they_are_called_today() {
-    let node = Process::start(Program::CacheNode, &[]);
-    let router = Process::start(Program::Router, &["--embedded", "1"]);
-    let body = [node.admin(), router.admin()]
-        .map(|admin| scrape::get(admin, "/metrics").1)
-        .concat();
-    let renamed: Vec<&str> = body
-        .lines()
-        .filter_map(|line| line.strip_prefix("# HELP ")?.split_once(" Renamed to "))
-        .map(|(old, _)| old)
-        .collect();
-    assert!(!renamed.is_empty());
-    let rules = ["alerts.yml", "recording.yml"].map(|name| {
-        let text = fs::read_to_string(ops().join("prometheus/rules").join(name));
-        (name.to_owned(), text.expect("rules"))
-    });
-    for (page, text) in pages().into_iter().chain(rules) {
-        for name in metrics_in(&text) {
-            assert!(!renamed.contains(&name.as_str()), "{page}: {name} has a new name");
-        }
     }
 }
 

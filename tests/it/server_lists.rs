@@ -381,9 +381,9 @@ fn a_router_of_a_cluster_refuses_servers_that_it_cannot_use() {
     assert_eq!(status, 400, "{answer}");
 }
 
-/// The response fields of an earlier release, by endpoint. `a/0/b` means field `b` of the first element of
+/// The fields of answers that scripts read, by endpoint. `a/0/b` means field `b` of the first element of
 /// list `a`.
-const FORMER_FIELDS: &[(&str, &[&str])] = &[
+const FIELDS: &[(&str, &[&str])] = &[
     (
         "/topology",
         &[
@@ -446,17 +446,17 @@ const FORMER_FIELDS: &[(&str, &[&str])] = &[
             "limit_bytes",
             "disk_bytes",
             "write_error",
-            "replicas/0/pool",
-            "replicas/0/server",
-            "replicas/0/owed",
-            "replicas/0/bytes",
-            "replicas/0/everything",
-            "replicas/0/oldest_seconds",
-            "replicas/0/told_other_routers",
-            "replicas/0/marked_by_other_routers",
-            "replicas/0/readable",
-            "replicas/0/paid_total",
-            "replicas/0/refused_total",
+            "servers/0/pool",
+            "servers/0/server",
+            "servers/0/pending",
+            "servers/0/bytes",
+            "servers/0/everything",
+            "servers/0/oldest_seconds",
+            "servers/0/told_other_routers",
+            "servers/0/marked_by_other_routers",
+            "servers/0/readable",
+            "servers/0/replayed_total",
+            "servers/0/refused_total",
         ],
     ),
     (
@@ -486,12 +486,12 @@ const FORMER_FIELDS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn the_admin_api_keeps_the_fields_and_paths_of_an_earlier_release() {
+fn the_admin_api_has_the_fields_and_paths_that_scripts_use() {
     let server = nodes(1).remove(0);
     let list = format!("a=localhost:{}", server.addr().port());
     let mut router = Process::start(Program::Router, &["-t", "1", "--replicated", &list]);
     Client::connect(router.addr()).set("a", "v");
-    for (path, fields) in FORMER_FIELDS {
+    for (path, fields) in FIELDS {
         let answer = told(&router, path);
         for field in *fields {
             assert!(
@@ -502,7 +502,7 @@ fn the_admin_api_keeps_the_fields_and_paths_of_an_earlier_release() {
     }
     let post = |path: &str, body: &str| scrape::post(router.admin(), path, body);
     for (path, body, status, field) in [
-        ("/spool/forgive", r#"{"server": "a"}"#, 200, "forgiven"),
+        ("/invalidations/discard", r#"{"server": "a"}"#, 200, "discarded"),
         ("/servers/drain", r#"{"server": "a"}"#, 202, "server"),
         ("/servers/undrain", r#"{"server": "a"}"#, 202, "server"),
         ("/servers/up", r#"{"server": "a"}"#, 202, "server"),
@@ -513,13 +513,13 @@ fn the_admin_api_keeps_the_fields_and_paths_of_an_earlier_release() {
     }
     let (_, metrics) = scrape::get(router.admin(), "/metrics");
     for sample in [
-        r#"router_failures_total{error="owed"}"#,
-        r#"router_upstream_errors_total{server="a",error="owed"}"#,
-        r#"router_debt_keys{pool="main",server="a"}"#,
+        r#"router_failures_total{error="pending"}"#,
+        r#"router_upstream_errors_total{server="a",error="pending"}"#,
+        r#"router_invalidations_pending{pool="main",server="a"}"#,
     ] {
         assert!(metrics.contains(sample), "no {sample}");
     }
-    assert_eq!(post("/leave", "").0, 202);
+    assert_eq!(post("/drain", "").0, 202);
     assert!(router.wait(TIMEOUT).success());
 }
 

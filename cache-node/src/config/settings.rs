@@ -203,7 +203,7 @@ pub(super) struct Settings {
     /// nodes can have the same list.
     ///
     /// Example: --gossip-seed cache1,cache2:11212
-    #[arg(long = "gossip-seed", alias = "join", value_name = "HOST[:PORT],...", value_delimiter = ',', help_heading = heading::CLUSTER)]
+    #[arg(long = "gossip-seed", value_name = "HOST[:PORT],...", value_delimiter = ',', help_heading = heading::CLUSTER)]
     join: Option<Vec<String>>,
     /// Name of the cluster that --gossip-seed joins [default: default]
     ///

@@ -17,22 +17,6 @@ use crate::node::Node;
 use crate::store::StoreCounters;
 use crate::watch::WatchCounts;
 
-/// Renamed metrics as (former name, current name). Both are exported, because dashboards may still use the
-/// former one.
-static FORMER_NAMES: &[(&str, &str)] = &[
-    ("cache_node_gossip_alone", "cache_node_gossip_isolated"),
-    ("cache_node_items_lost_total", "cache_node_items_removed_total"),
-    ("cache_node_items_moved_total", "cache_node_items_relocated_total"),
-    (
-        "cache_node_stores_refused_total",
-        "cache_node_stores_rejected_total",
-    ),
-    (
-        "cache_node_ttl_jitter_moved_total",
-        "cache_node_ttls_jittered_total",
-    ),
-];
-
 /// A snapshot of the counters for one scrape.
 struct Sample<'n> {
     node: &'n Node,
@@ -78,7 +62,7 @@ pub(crate) fn exposition(node: &Node) -> Exposition {
         user_cpu: usage.user,
         system_cpu: usage.system,
     };
-    let mut page = Exposition::with_former_names(FORMER_NAMES);
+    let mut page = Exposition::default();
     own::write(&mut page, &sample);
     gossip::write(&mut page, &sample);
     exporter::write(&mut page, &sample);

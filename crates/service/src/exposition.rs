@@ -41,15 +41,11 @@ pub struct Exposition {
     recorder: PrometheusRecorder,
     /// The type of the current metric.
     kind: String,
-    /// The metrics in this response so far. A renamed metric has an extra entry for each old name.
+    /// The metrics in this response so far. The last one is the current metric.
     families: Vec<Family>,
-    /// The index in `families` of the current metric. Its old names follow it.
-    current: usize,
-    /// Renamed metrics, as pairs of (old name, new name).
-    renamed: &'static [(&'static str, &'static str)],
 }
 
-/// A metric under one of its names.
+/// A metric with all its samples.
 struct Family {
     name: String,
     /// The metric's `HELP` and `TYPE` lines.
@@ -67,42 +63,25 @@ impl Default for Exposition {
             recorder: PrometheusBuilder::new().build_recorder(),
             kind: String::new(),
             families: Vec::new(),
-            current: 0,
-            renamed: &[],
         }
     }
 }
 
 impl Exposition {
-    /// Creates a response that also exports renamed metrics under their old names. `renamed` has pairs of
-    /// (old name, new name).
-    #[must_use]
-    pub fn with_former_names(renamed: &'static [(&'static str, &'static str)]) -> Self {
-        Self {
-            renamed,
-            ..Self::default()
-        }
-    }
-
     /// Begins a metric: its samples follow.
     pub fn metric(&mut self, name: &str, kind: &str, help: &str) {
         kind.clone_into(&mut self.kind);
-        self.current = self.families.len();
-        let former = self.renamed.iter().filter(|(_, now)| *now == name);
-        let former = former.map(|(former, _)| (*former, format!("Renamed to {name}")));
-        for (name, help) in std::iter::once((name, help.to_owned())).chain(former) {
-            self.families.push(Family {
-                name: name.to_owned(),
-                head: format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"),
-                lines: String::new(),
-            });
-            let key = name.to_owned().into();
-            let about = help.into();
-            match kind {
-                "counter" => self.recorder.describe_counter(key, None, about),
-                "gauge" => self.recorder.describe_gauge(key, None, about),
-                _ => {}
-            }
+        self.families.push(Family {
+            name: name.to_owned(),
+            head: format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"),
+            lines: String::new(),
+        });
+        let key = name.to_owned().into();
+        let about = help.to_owned().into();
+        match kind {
+            "counter" => self.recorder.describe_counter(key, None, about),
+            "gauge" => self.recorder.describe_gauge(key, None, about),
+            _ => {}
         }
     }
 
@@ -111,26 +90,27 @@ impl Exposition {
         self.add("", labels, figure.into());
     }
 
-    /// Adds a sample under each name of the current metric, followed by `suffix`.
+    /// Adds a sample under the name of the current metric, followed by `suffix`.
     fn add(&mut self, suffix: &str, labels: Labels<'_>, figure: Figure) {
-        for family in &mut self.families[self.current..] {
-            let name = [&family.name, suffix].concat();
-            let key = || {
-                let labels = labels
-                    .iter()
-                    .map(|(name, text)| Label::new((*name).to_owned(), (*text).to_owned()));
-                Key::from_parts(name.clone(), labels.collect::<Vec<_>>())
-            };
-            let gauge = || self.recorder.register_gauge(&key(), &ORIGIN);
-            match (self.kind.as_str(), figure) {
-                ("counter", Figure::Whole(count)) => {
-                    self.recorder.register_counter(&key(), &ORIGIN).absolute(count)
-                }
-                ("gauge", Figure::Whole(number)) => gauge().set(number as f64),
-                ("gauge", Figure::Real(number)) => gauge().set(number),
-                (_, Figure::Whole(count)) => write_line(&mut family.lines, &name, labels, count),
-                (_, Figure::Real(number)) => write_line(&mut family.lines, &name, labels, number),
+        let Some(family) = self.families.last_mut() else {
+            return;
+        };
+        let name = [&family.name, suffix].concat();
+        let key = || {
+            let labels = labels
+                .iter()
+                .map(|(name, text)| Label::new((*name).to_owned(), (*text).to_owned()));
+            Key::from_parts(name.clone(), labels.collect::<Vec<_>>())
+        };
+        let gauge = || self.recorder.register_gauge(&key(), &ORIGIN);
+        match (self.kind.as_str(), figure) {
+            ("counter", Figure::Whole(count)) => {
+                self.recorder.register_counter(&key(), &ORIGIN).absolute(count)
             }
+            ("gauge", Figure::Whole(number)) => gauge().set(number as f64),
+            ("gauge", Figure::Real(number)) => gauge().set(number),
+            (_, Figure::Whole(count)) => write_line(&mut family.lines, &name, labels, count),
+            (_, Figure::Real(number)) => write_line(&mut family.lines, &name, labels, number),
         }
     }
 
@@ -150,11 +130,10 @@ impl Exposition {
     /// Returns the suffix that `name` adds to the current metric's name. If `name` does not start with that
     /// name, begins a new metric of the same type.
     fn suffix_of<'n>(&mut self, name: &'n str) -> &'n str {
-        let current = self.families.get(self.current);
+        let current = self.families.last();
         current
             .and_then(|family| name.strip_prefix(&family.name))
             .unwrap_or_else(|| {
-                self.current = self.families.len();
                 self.families.push(Family {
                     name: name.to_owned(),
                     head: String::new(),
@@ -255,39 +234,16 @@ mod tests {
     use super::Exposition;
 
     #[test]
-    fn a_renamed_metric_is_also_exported_under_its_old_name() {
-        let mut page = Exposition::with_former_names(&[("t_old", "t_new")]);
-        page.metric("t_new", "gauge", "Things.");
-        page.sample("t_new", &[("pool", "a b")], 3);
-        page.one("t_newer", "gauge", "Others.", 1);
-        let text = page.text();
-        for line in [
-            "# HELP t_old Renamed to t_new",
-            "# TYPE t_old gauge",
-            "t_old{pool=\"a b\"} 3",
-        ] {
-            assert_eq!(
-                text.lines().filter(|written| *written == line).count(),
-                1,
-                "{line} in {text}"
-            );
-        }
-        assert!(!text.contains("t_older"), "{text}");
-    }
-
-    #[test]
     fn a_fractional_counter_has_one_head_even_if_a_sample_is_whole() {
-        let mut page = Exposition::with_former_names(&[("t_old", "t_seconds_total")]);
+        let mut page = Exposition::default();
         crate::metrics! { page;
             counter "t_seconds_total" by "mode" = [("user", 0.5), ("system", 0.0)], "Time.";
         }
         let text = page.text();
-        for name in ["t_seconds_total", "t_old"] {
-            let samples =
-                format!("{name} counter\n{name}{{mode=\"user\"}} 0.5\n{name}{{mode=\"system\"}} 0\n");
-            assert!(text.contains(&samples), "{text}");
-            assert_eq!(text.matches(&format!("# TYPE {name}")).count(), 1, "{text}");
-        }
+        let name = "t_seconds_total";
+        let samples = format!("{name} counter\n{name}{{mode=\"user\"}} 0.5\n{name}{{mode=\"system\"}} 0\n");
+        assert!(text.contains(&samples), "{text}");
+        assert_eq!(text.matches(&format!("# TYPE {name}")).count(), 1, "{text}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ const OF_SERVERS: &str = "-m --memory-limit -I --max-item-size -M --disable-evic
     --ttl-jitter-mode -v --verbose --log-format --admin -R --max-reqs-per-event -b --listen-backlog -k --lock-memory \
     -u --user --version-string --drain-timeout";
 /// The options of a router that the simulation follows, or that change no hit.
-const OF_ROUTERS: &str = "--migration-timeout --warm-for --protect-database --get-errors -I --max-item-size -t \
+const OF_ROUTERS: &str = "--migration-timeout --protect-database --get-errors -I --max-item-size -t \
     --threads --state --spool --spool-sync --busy-poll --batch-delay --connections-per-server --version-string \
     --drain-timeout";
 

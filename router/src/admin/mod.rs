@@ -13,7 +13,6 @@ mod edit;
 mod edit_guard;
 mod event_line;
 mod forecast;
-mod former;
 pub(crate) mod journal;
 mod key;
 mod latency;
@@ -152,10 +151,22 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/servers", get(servers))
         .route("/names", get(names))
         .route("/listeners", get(listeners))
-        .route("/members", get(async |State(admin): State<Admin>| answer(StatusCode::OK, &members(&admin.shared))))
-        .route("/servers/drain", post(async |admin, body: Posted| order(admin, &body, AdminState::Drain)))
-        .route("/servers/undrain", post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)))
-        .route("/servers/up", post(async |admin, body: Posted| order(admin, &body, AdminState::Up)))
+        .route(
+            "/members",
+            get(async |State(admin): State<Admin>| answer(StatusCode::OK, &members(&admin.shared))),
+        )
+        .route(
+            "/servers/drain",
+            post(async |admin, body: Posted| order(admin, &body, AdminState::Drain)),
+        )
+        .route(
+            "/servers/undrain",
+            post(async |admin, body: Posted| order(admin, &body, AdminState::Undrain)),
+        )
+        .route(
+            "/servers/up",
+            post(async |admin, body: Posted| order(admin, &body, AdminState::Up)),
+        )
         .route("/servers/leave", post(change::leave))
         .route(stops::PATH, post(stops::note))
         .route("/servers/add", post(edit::add))
@@ -172,11 +183,14 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/drain/prepare", post(prepare_to_leave))
         .route("/invalidations", get(spool))
         .route("/invalidations/discard", post(discard))
-        // Aliases for the former path names.
-        .route("/leave", post(leave))
-        .route("/spool", get(former::spool))
-        .route("/spool/forgive", post(former::forgive))
-        .fallback(async |path: Uri| refusal(StatusCode::NOT_FOUND, Code::UnknownPath, unknown("path", path.path(), &PATHS)))
+        .route("/spool", get(spool))
+        .fallback(async |path: Uri| {
+            refusal(
+                StatusCode::NOT_FOUND,
+                Code::UnknownPath,
+                unknown("path", path.path(), &PATHS),
+            )
+        })
         .method_not_allowed_fallback(async |method: Method, path: Uri| {
             let other = if method == Method::POST { "GET" } else { "POST" };
             Refusal(
@@ -269,14 +283,7 @@ fn answer(status: StatusCode, body: &impl Serialize) -> Response {
 }
 
 fn refusal(status: StatusCode, code: Code, why: String) -> Response {
-    answer(
-        status,
-        &refusal::Refusal {
-            error: why,
-            code,
-            ..Default::default()
-        },
-    )
+    answer(status, &refusal::Refusal { error: why, code })
 }
 
 /// An error response: a status, and `{"error": …, "code": …}`.
@@ -341,7 +348,6 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
                 "state": shared.registry.state(&server.name).name(),
                 "ejected": out.as_ref().is_some_and(|out| out.contains(&server.name)),
             },
-            ..Default::default()
         }
     });
     let hash = view.hash_name().unwrap_or_else(|| "replicated".to_owned());
@@ -350,7 +356,6 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
         copies: view.replicas(),
         servers: servers.collect(),
         more: more! {"hash": hash},
-        ..Default::default()
     }
 }
 
@@ -470,7 +475,6 @@ fn names_json(shared: &Shared) -> Vec<Name> {
                 "found": found.map(|found| found.describe()),
                 "heard": standing.latest_addresses(),
             },
-            ..Default::default()
         })
         .collect()
 }
@@ -572,7 +576,6 @@ fn pending(admin: &Admin) -> Invalidations {
             "replayed_total": status.totals.replayed,
             "refused_total": status.totals.refused,
         },
-        ..Default::default()
     });
     Invalidations {
         durable: invalidations.are_durable(),
@@ -584,7 +587,6 @@ fn pending(admin: &Admin) -> Invalidations {
             "limit_bytes": invalidations.limits.limit_bytes,
             "disk_bytes": disk_bytes,
         },
-        ..Default::default()
     }
 }
 
@@ -601,11 +603,6 @@ struct DiscardQuery {
 }
 
 async fn discard(State(admin): State<Admin>, body: Posted) -> Answer {
-    let discarded = discard_pending(&admin, &body)?;
-    Ok(answer(StatusCode::OK, &json!({"discarded": discarded})))
-}
-
-fn discard_pending(admin: &Admin, body: &Posted) -> Result<u64, Refusal> {
     let wanted: DiscardQuery = body.read()?;
     let invalidations = &admin.shared.invalidations;
     let mut found = admin.shared.pending();
@@ -617,7 +614,10 @@ fn discard_pending(admin: &Admin, body: &Posted) -> Result<u64, Refusal> {
         && found.is_empty()
         && wanted.server == "failover"
     {
-        return Ok(u64::from(mark.disown()));
+        return Ok(answer(
+            StatusCode::OK,
+            &json!({"discarded": u64::from(mark.disown())}),
+        ));
     }
     if found.is_empty() {
         return Err(bad(format!("server: no server {:?}", wanted.server)));
@@ -631,5 +631,5 @@ fn discard_pending(admin: &Admin, body: &Posted) -> Result<u64, Refusal> {
         discarded,
         "an operator discarded the pending deletes of a server"
     );
-    Ok(discarded)
+    Ok(answer(StatusCode::OK, &json!({"discarded": discarded})))
 }

@@ -20,54 +20,6 @@ const LEVELS: [(LevelFilter, &[&str]); 6] = [
     (LevelFilter::TRACE, &["trace", "all"]),
 ];
 
-/// Modules that had another path in an earlier release: the old path, and the present one.
-const FORMER_MODULES: &[(&str, &str)] = &[
-    ("router::reload", "router::control"),
-    ("router::membership", "router::control::driver"),
-    ("router::announcing", "invalidation::at_coordinator"),
-    ("router::transfer", "router::control::jobs"),
-    ("router::old_values", "router::control::jobs"),
-    ("router::invalidation", "invalidation"),
-    ("router::invalidation::replayer", "invalidation::deleter"),
-    ("router::invalidation::writer", "invalidation::storage"),
-    ("router::source", "config_file"),
-    ("router::config_file", "config_file"),
-    ("router::coordination", "coordination"),
-    ("router::discovery", "discovery"),
-    ("router::pending_deletes", "invalidation"),
-    ("router::pending_deletes::replayer", "invalidation::deleter"),
-    ("router::pending_deletes::writer", "invalidation::storage"),
-    ("router::stale_server_marks", "invalidation::at_coordinator"),
-    ("router::tls", "servers::tls"),
-    ("router::health", "servers::health"),
-    ("router::upstream::limited", "servers::limited"),
-    ("router::upstream::key_list", "servers::key_list"),
-    ("router::database", "database_log"),
-    ("router::background", "router::startup::background"),
-    ("router::running", "router::startup::running"),
-    ("router::takeover", "router::startup::takeover"),
-    ("router::copy_keys", "router::control::copy_keys"),
-    ("router::config_history", "router::control::saved"),
-    (
-        "router::route::failover::gutter_writes",
-        "router::route::engine::gutter_writes",
-    ),
-    ("router::route::config", "router::route::tree"),
-    ("router::worker::sessions", "router::worker::dispatch"),
-];
-
-/// Returns the module paths that a log filter for `module` covers: the module itself, and the new paths of code
-/// that has moved out of it or out of a parent.
-fn present_paths(module: &str) -> impl Iterator<Item = String> {
-    let moved = FORMER_MODULES
-        .iter()
-        .filter_map(move |(old, now)| match module.strip_prefix(old) {
-            Some(rest) => Some(format!("{now}{rest}")),
-            None => (old.starts_with(module) && !now.starts_with(module)).then(|| (*now).to_owned()),
-        });
-    moved.chain([module.to_owned()])
-}
-
 /// Parses `LEVEL` or `MODULE=LEVEL,…,LEVEL`. The default is `info`.
 ///
 /// # Errors
@@ -81,11 +33,6 @@ pub(crate) fn levels(text: &str) -> Result<Targets, String> {
             None => default = level(word)?,
         }
     }
-    // If two log filters name the same module path, the later one wins, so sort the more specific one last.
-    modules.sort_by_key(|(module, _)| module.len());
-    let modules = modules
-        .into_iter()
-        .flat_map(|(module, level)| present_paths(module).map(move |path| (path, level)));
     Ok(Targets::new().with_targets(modules).with_default(default))
 }
 
@@ -121,51 +68,6 @@ mod tests {
             .with_target("router::worker", LevelFilter::DEBUG)
             .with_default(LevelFilter::WARN);
         assert_eq!(levels("router::worker=debug, warning"), Ok(by_module));
-    }
-
-    #[test]
-    fn a_module_is_found_by_its_former_name() {
-        for (filter, module, is_logged) in [
-            ("router::reload=debug", "router::control::builder", true),
-            (
-                "router::invalidation::replayer=debug",
-                "invalidation::deleter",
-                true,
-            ),
-            (
-                "router::invalidation::replayer=debug",
-                "invalidation::storage",
-                false,
-            ),
-            ("router::database=debug", "router::database::deletes", true),
-            ("router::database=debug", "database_log::postgres", true),
-            (
-                "router::worker::sessions=debug,router::worker=warn",
-                "router::worker::dispatch::binary",
-                true,
-            ),
-            ("router::database::mysql=debug", "database_log::postgres", false),
-            ("router::upstream=debug", "servers::limited", true),
-            ("router=debug", "coordination::etcd", true),
-            (
-                "router::coordination=warn,router=debug",
-                "coordination::etcd",
-                false,
-            ),
-            (
-                "router::coordination::etcd=debug,router=warn",
-                "coordination::etcd",
-                true,
-            ),
-            ("discovery=debug", "discovery::dns", true),
-        ] {
-            let levels = levels(filter).expect(filter);
-            assert_eq!(
-                levels.would_enable(module, &tracing::Level::DEBUG),
-                is_logged,
-                "{filter}: {module}"
-            );
-        }
     }
 
     #[test]

@@ -213,7 +213,7 @@ pub struct Options {
     /// cluster as one sharded pool.
     ///
     /// Example: --gossip-seed cache1,cache2:11212
-    #[arg(long = "gossip-seed", alias = "join", value_name = "HOST,...", value_delimiter = ',', help_heading = heading::SERVERS)]
+    #[arg(long = "gossip-seed", value_name = "HOST,...", value_delimiter = ',', help_heading = heading::SERVERS)]
     #[arg(hide_short_help = true)]
     pub join: Vec<String>,
     /// Name of the cluster, for --gossip-seed and --coordinator
@@ -355,7 +355,7 @@ pub struct Options {
     /// without --coordinator share a pool.
     ///
     /// Example: --migration-timeout 2h
-    #[arg(long = "migration-timeout", alias = "warm-for", default_value = "off", value_parser = values::limit, value_name = "TIME")]
+    #[arg(long = "migration-timeout", default_value = "off", value_parser = values::limit, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub warm_for: Duration,
     /// How long fewer servers must have been enough before router_pool_servers_needed falls
@@ -370,7 +370,7 @@ pub struct Options {
     /// for the background migration. Items that clients request migrate at once.
     ///
     /// Example: --migration-rate 5000
-    #[arg(long = "migration-rate", alias = "warm-rate", value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
+    #[arg(long = "migration-rate", value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub warm_rate: Option<u32>,
     /// Keys that the router may delete on its own [default: all]
@@ -387,7 +387,7 @@ pub struct Options {
     /// A server is missing if it does not answer, and DNS, Kubernetes, etcd or gossip no longer list it.
     ///
     /// Example: --absent-server-timeout 2m
-    #[arg(long = "absent-server-timeout", alias = "replace-after", default_value = "10m", value_parser = amount::time, value_name = "TIME")]
+    #[arg(long = "absent-server-timeout", default_value = "10m", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub replace_after: Duration,
     /// How long the server lists of several routers may differ
@@ -563,7 +563,7 @@ pub struct Options {
     /// How long a router that disappeared delays a resize
     ///
     /// Example: --router-dead-after 30s
-    #[arg(long = "router-dead-after", alias = "lost-router-after", default_value = "60s", value_parser = amount::time, value_name = "TIME")]
+    #[arg(long = "router-dead-after", default_value = "60s", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
     pub lost_router_after: Duration,
     /// How often routers without a coordinator check each other's pending deletes
@@ -573,7 +573,7 @@ pub struct Options {
     /// longer to answer. Use the same value for all routers of a pool, and 0ms if there is only one router.
     ///
     /// Example: --replica-read-lease 0ms
-    #[arg(long = "replica-read-lease", alias = "read-lease", default_value = "300ms", value_parser = amount::time, value_name = "TIME")]
+    #[arg(long = "replica-read-lease", default_value = "300ms", value_parser = amount::time, value_name = "TIME")]
     #[arg(help_heading = heading::ROUTERS, hide_short_help = true)]
     pub read_lease: Duration,
 
@@ -829,7 +829,7 @@ pub struct Options {
     /// each KEY. If these are too few to exclude chance, it also checks keys that the servers list.
     ///
     /// Example: --sharded 10.0.0.1:11211,10.0.0.2:11211 --verify-placement pymemcache
-    #[arg(long = "verify-placement", alias = "like", num_args = 1.., value_names = ["CLIENT", "KEY"], requires = "sharded")]
+    #[arg(long = "verify-placement", num_args = 1.., value_names = ["CLIENT", "KEY"], requires = "sharded")]
     #[arg(help_heading = heading::CHECKS, hide_short_help = true)]
     pub like: Option<Vec<String>>,
     /// Print the share of keys that a new configuration moves, and exit
@@ -867,7 +867,7 @@ pub struct Options {
     #[arg(long, requires = "check_config", help_heading = heading::CHECKS, hide_short_help = true)]
     pub strict: bool,
 
-    /// Notes for the log about options that have another name here, or no effect.
+    /// Notes for the log about mcrouter's options, such as those without an effect.
     #[arg(skip)]
     pub notes: Vec<String>,
     /// Whether `-p off` forbids clients on TCP without TLS.

@@ -4,17 +4,6 @@ use service::exposition::Exposition;
 
 use crate::counters::ConnectionCounters;
 
-/// Renamed label values: the label, the old value and the new value. `/metrics` reports both values.
-const FORMER_VALUES: [(&str, &str, &str); 1] = [("error", "owed", "pending")];
-
-/// Returns a label value's current name, followed by its former name if it has one.
-pub(super) fn names_of_value(label: &str, value: &'static str) -> impl Iterator<Item = &'static str> {
-    let former = FORMER_VALUES
-        .into_iter()
-        .find(|(of, _, now)| *of == label && *now == value);
-    std::iter::once(value).chain(former.map(|(_, former, _)| former))
-}
-
 /// Connection counters grouped by the values of a metric label, such as `server` or `pool`.
 pub(super) struct By<'c> {
     pub label: &'static str,
@@ -41,9 +30,7 @@ impl<'c> By<'c> {
         page.metric(metric, "counter", help);
         for &part in parts {
             for (value, sum) in self.sum(|counted| of(counted, part)) {
-                for name in names_of_value(label, name(part)) {
-                    page.record(&[(self.label, value), (label, name)], sum);
-                }
+                page.record(&[(self.label, value), (label, name(part))], sum);
             }
         }
     }

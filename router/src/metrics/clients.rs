@@ -3,7 +3,6 @@
 use service::exposition::Exposition;
 use service::metrics;
 
-use super::by::names_of_value;
 use crate::counters::{WORKER_COUNTERS, WorkerCounters};
 use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
@@ -25,10 +24,7 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
     let (near_bytes, near_limit) = shared.live.near_caches.bytes();
     let (tokens, rerouted) = shared.live.leases.counts();
     let misses = shared.live.guards.figures();
-    let failures = UpstreamError::ALL.into_iter().flat_map(|error| {
-        let count = sum(&|worker| worker.failures.get(error));
-        names_of_value("error", error.name()).map(move |name| (name, count))
-    });
+    let failures = UpstreamError::ALL.map(|error| (error.name(), sum(&|worker| worker.failures.get(error))));
     metrics! { page;
         gauge "router_client_connections_limit" = settings.conn_limit, "Limit of client connections (--conn-limit)";
         gauge "router_client_memory_limit_bytes" = settings.client_memory * settings.threads as u64,

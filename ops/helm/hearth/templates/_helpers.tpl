@@ -242,7 +242,7 @@ spec: {{ include "hearth.pod" $pod | nindent 2 }}
         {{- if include "hearth.usesApi" .root }}
         - --expect-routers={{ $routers }}
         {{- end }}
-        {{- if not (regexMatch "--absent-server-timeout|--replace-after" $extra) }}
+        {{- if not (contains "--absent-server-timeout" $extra) }}
         - --absent-server-timeout={{ int $values.nodes.absentSeconds }}s
         {{- end }}
         {{- if $values.router.tlsSecret }}

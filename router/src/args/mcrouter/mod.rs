@@ -9,16 +9,14 @@ mod options;
 use std::iter::Peekable;
 use std::time::Duration;
 
-use options::OptionMapping::{
-    As, FirstProbe, Millis, Moot, MootSwitch, No, Renamed, RenamedSwitch, Switch, Threads,
-};
+use options::OptionMapping::{As, FirstProbe, Millis, Moot, MootSwitch, No, Switch, Threads};
 use options::{Meant, OPTIONS, PERHAPS_A_NUMBER, SHORT, meant};
 
 /// A command line whose mcrouter options have been translated to the router's own.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct McrouterArgs {
     pub args: Vec<String>,
-    /// Notes for the log: options without effect, and options with a new name.
+    /// Notes for the log: options without effect, and values that may surprise.
     pub notes: Vec<String>,
     /// The last value of `--probe-timeout-initial`.
     pub first_probe_after: Duration,
@@ -86,11 +84,7 @@ pub(super) fn takes_value(arg: &str) -> bool {
         _ => arg.strip_prefix("--"),
     };
     OPTIONS.iter().any(|(known, means)| {
-        Some(*known) == name
-            && matches!(
-                means,
-                As(_) | Renamed(_) | Millis(_) | FirstProbe | Threads | Moot(_)
-            )
+        Some(*known) == name && matches!(means, As(_) | Millis(_) | FirstProbe | Threads | Moot(_))
     })
 }
 
@@ -171,14 +165,6 @@ impl McrouterArgs {
             As("listen") => self.listen(&value()?)?,
             As("conn-limit") => self.conn_limit(&value()?),
             As(ours) => self.option(ours, value()?),
-            Renamed(now) => {
-                self.option(now, value()?);
-                self.notes.push(format!("--{name} is called --{now} now"));
-            }
-            RenamedSwitch(now) => {
-                self.args.push(format!("--{now}"));
-                self.notes.push(format!("--{name} is called --{now} now"));
-            }
             Millis(ours) => {
                 let value = value()?;
                 if name == *ours && value.parse().is_ok_and(|number| LIKE_SECONDS.contains(&number)) {

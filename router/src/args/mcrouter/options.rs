@@ -4,10 +4,6 @@
 pub(super) enum OptionMapping {
     /// The option maps to the router's option of this name.
     As(&'static str),
-    /// An old name of the router's own option, with its new name.
-    Renamed(&'static str),
-    /// An old name of one of the router's own options that takes no value. Holds the new name.
-    RenamedSwitch(&'static str),
     /// The option maps to the router's option of this name. A bare number is in milliseconds.
     Millis(&'static str),
     /// The time for which a server stays marked down at least. A bare number is in milliseconds.
@@ -24,7 +20,7 @@ pub(super) enum OptionMapping {
     No(&'static str),
 }
 
-use OptionMapping::{As, FirstProbe, Millis, Moot, MootSwitch, No, Renamed, RenamedSwitch, Switch, Threads};
+use OptionMapping::{As, FirstProbe, Millis, Moot, MootSwitch, No, Switch, Threads};
 
 const THREADS: &str = "each thread has its own clients and connections";
 const FIBERS: &str = "there are no fibers here";
@@ -43,13 +39,11 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("acl-checker-enforce", No("use --tls-client-ca to allow only some clients")),
     ("additional-config-params", As("config-params")),
     ("additional-ssl-service-identities", No("give each pool its \"tls_server_name\"")),
-    ("announce-version", Renamed("version-string")),
     ("async", MootSwitch("the router always keeps deletes for unreachable servers")),
     ("asynclog-port-override", Moot("nothing is spooled by port")),
     ("background", MootSwitch("the router runs in the foreground: use systemd, a container or `&`")),
     ("big-value-hide-reply-flag", MootSwitch("clients never see the flag")),
     ("carbon-router-name", Moot(FACEBOOK)),
-    ("check", RenamedSwitch("check-config")),
     ("client-timeout", Moot("the router stops reading from a client that does not read its replies")),
     ("cluster-pools-timeout", No("use --within-cluster-timeout, or \"server_timeout\" of the pools")),
     ("collect-rxmit-stats-every-hz", Moot(RETRANSMITS)),
@@ -108,7 +102,6 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("fibers-stack-size", Moot(FIBERS)),
     ("file-observer-poll-period-ms", Moot("the router checks files at the interval of --config-poll")),
     ("file-observer-sleep-before-update-ms", Moot("the router checks files at the interval of --config-poll")),
-    ("flush-all", Renamed("flush-all-policy")),
     ("force-same-thread", MootSwitch(THREADS)),
     ("gets", MootSwitch("gets is always understood")),
     ("global-tko-tracking", MootSwitch("each thread marks servers down by itself")),
@@ -124,13 +117,11 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("l1-ncache-update-period", No("set \"ncacheUpdatePeriod\" of the L1L2CacheRoute")),
     ("latency-threshold-us", Moot(STATS)),
     ("latency-window-size", Moot(STATS)),
-    ("linger", Renamed("batch-delay")),
     ("listen-addresses", As("listen")),
     ("log-path", Moot("the router logs to stderr: redirect it to a file")),
     ("logging-rtt-outlier-threshold-us", Moot("metrics have the latencies as histograms")),
     ("managed-mode", MootSwitch("let systemd or the container restart the router")),
     ("max-client-outstanding-reqs", Moot("the router stops reading from a client while its replies wait")),
-    ("max-connections", Renamed("conn-limit")),
     ("max-conns", As("conn-limit")),
     ("max-dumped-config-age", Moot(LAST_GOOD)),
     ("max-global-outstanding-reqs", Moot(LIMIT)),
@@ -138,7 +129,6 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("max-preprocessed-config-history", Moot(LAST_GOOD)),
     ("max-rxmit-reconnect-threshold", Moot(RETRANSMITS)),
     ("max-shadow-token-map-size", Moot("there are no leases of mcrouter's kind")),
-    ("max-value", Renamed("max-item-size")),
     ("maximum-soft-tkos", Moot("there is no limit for servers that are marked down")),
     ("min-rxmit-reconnect-threshold", Moot(RETRANSMITS)),
     ("new-ascii-parser", MootSwitch("there is one parser")),
@@ -179,9 +169,7 @@ pub(super) const OPTIONS: &[(&str, OptionMapping)] = &[
     ("server-timeout", Millis("server-timeout")),
     ("server-timeout-ms", Millis("server-timeout")),
     ("service-name", Moot("Prometheus labels metrics by the address that it reads")),
-    ("settle", Renamed("replay-quiet-period")),
     ("skip-sanity-checks", MootSwitch("the router never uses a configuration with an error")),
-    ("spin", Renamed("busy-poll")),
     ("ssl-connection-cache", MootSwitch("sessions are resumed")),
     ("ssl-handshake-offload", MootSwitch("workers share the handshakes")),
     ("ssl-require-peer-certs", MootSwitch("clients of the TLS port need a certificate when --tls-client-ca is given")),
