@@ -29,11 +29,11 @@ pub struct RequestLimits {
 
 impl RequestLimits {
     /// memcached's item limit, and so its largest value: 1 MiB (`-I`).
-    pub const VALUE_LEN_BYTES: usize = 1024 * 1024;
+    pub(crate) const VALUE_LEN_BYTES: usize = 1024 * 1024;
     /// memcached's line limit: 2048 bytes.
-    pub const LINE_LEN_BYTES: usize = 2048;
+    pub(crate) const LINE_LEN_BYTES: usize = 2048;
     /// The default line length limit for `get`: 8 MiB, or about 33,000 keys of maximum length.
-    pub const GET_LINE_LEN_BYTES: usize = 8 * 1024 * 1024;
+    pub(crate) const GET_LINE_LEN_BYTES: usize = 8 * 1024 * 1024;
 }
 
 impl Default for RequestLimits {

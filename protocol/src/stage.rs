@@ -20,7 +20,7 @@ use crate::encode::{self, CRLF};
 use crate::meta::{self, Code};
 
 /// The client flags of the `ms` that carries a step.
-pub const STEP_FLAGS: u32 = u32::from_be_bytes(*b"HRTS");
+pub(crate) const STEP_FLAGS: u32 = u32::from_be_bytes(*b"HRTS");
 /// The TTL of a key's lease. Servers count whole seconds, so it lasts between one and two.
 pub const LEASE_TTL: Duration = Duration::from_secs(2);
 /// A lease lasts at least this long, and no stage is adopted sooner.

@@ -180,7 +180,7 @@ pub struct UnixSocket {
 }
 
 /// The default TCP port, the same as memcached's.
-pub const DEFAULT_PORT: u16 = 11211;
+pub(crate) const DEFAULT_PORT: u16 = 11211;
 
 /// File descriptors reserved for uses other than client connections: listeners, each thread's epoll and
 /// wake-up descriptors, logs and admin requests.

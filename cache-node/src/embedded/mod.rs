@@ -48,7 +48,7 @@ pub struct Handle {
 
 impl Handle {
     /// The first TCP address of the node. A node that listens only on a Unix socket has none.
-    pub fn tcp_addr(&self) -> Option<SocketAddr> {
+    pub(crate) fn tcp_addr(&self) -> Option<SocketAddr> {
         self.addresses.first().copied()
     }
 

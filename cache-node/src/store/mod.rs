@@ -182,7 +182,7 @@ impl Store {
     }
 
     /// Registers a listener for evictions.
-    pub fn report_evictions_to(&mut self, eviction_listener: &Arc<dyn EvictionListener>) {
+    pub(crate) fn report_evictions_to(&mut self, eviction_listener: &Arc<dyn EvictionListener>) {
         for shard in &mut self.shards {
             shard
                 .0

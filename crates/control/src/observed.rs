@@ -70,7 +70,7 @@ impl Pool {
     }
 
     /// The pool's configured number of replicas per key, or `None` if it is 1.
-    pub fn several_copies(&self) -> Option<usize> {
+    pub(crate) fn several_copies(&self) -> Option<usize> {
         Some(self.spread.copies).filter(|replicas| *replicas > 1)
     }
 

@@ -55,7 +55,7 @@ impl Batch {
 
     /// Whether the transaction has changed more than `max_rows` rows of the table. All keys of the table are then
     /// deleted, and a reader need not decode further rows.
-    pub fn exceeds(&self, table: &Table, max_rows: u64) -> bool {
+    pub(crate) fn exceeds(&self, table: &Table, max_rows: u64) -> bool {
         self.rows.lock().get(table).is_some_and(|count| *count > max_rows)
     }
 

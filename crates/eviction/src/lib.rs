@@ -24,7 +24,7 @@ pub enum Queue {
 
 /// The percentage of memory for the small queue in plain S3-FIFO. While that queue uses more, items are evicted
 /// from it first.
-pub const SMALL_PERCENT: u32 = 10;
+pub(crate) const SMALL_PERCENT: u32 = 10;
 /// The value at which an item's read count saturates.
 pub const READS_MAX: u8 = 3;
 

@@ -190,7 +190,7 @@ impl Limit {
 
     /// Records that a database read is still unanswered after the time `waited`. This raises the response
     /// time estimate.
-    pub fn not_answered(&mut self, waited: Micros) {
+    pub(crate) fn not_answered(&mut self, waited: Micros) {
         if let Some(recent_us) = &mut self.recent_us {
             *recent_us += (2.0 * waited as f64 - *recent_us) / RESPONSES_MIN;
         }

@@ -219,7 +219,7 @@ impl Tag {
 
     /// Whether the command is allowed before login. Only VERSION and the SASL commands are.
     #[must_use]
-    pub const fn is_for_strangers(self) -> bool {
+    pub(crate) const fn is_for_strangers(self) -> bool {
         matches!(
             Operation::from_opcode(self.opcode),
             Some(Operation::Version | Operation::SaslList | Operation::SaslAuth | Operation::SaslStep)

@@ -14,7 +14,7 @@ pub const VERSION: &[u8] = b"version\r\n";
 /// The encoded `quit` request.
 pub const QUIT: &[u8] = b"quit\r\n";
 /// The encoded meta no-op request, `mn`.
-pub const META_NOOP: &[u8] = b"mn\r\n";
+pub(crate) const META_NOOP: &[u8] = b"mn\r\n";
 
 /// Appends any request in its canonical form.
 pub fn request(out: &mut BytesMut, request: &Request<'_>) {

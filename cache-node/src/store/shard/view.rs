@@ -151,13 +151,13 @@ impl<'a> Value<'a> {
 
     /// Passes the value to `visit` in order: as one slice for an ordinary item, or as several for a large
     /// one.
-    pub fn for_each_chunk(&self, visit: impl FnMut(&[u8])) {
+    pub(crate) fn for_each_chunk(&self, visit: impl FnMut(&[u8])) {
         self.0.for_each_chunk(visit);
     }
 
     /// Appends the whole value to `out`.
     #[inline(always)]
-    pub fn copy_to(&self, out: &mut BytesMut) {
+    pub(crate) fn copy_to(&self, out: &mut BytesMut) {
         match self.as_slice() {
             Some(bytes) => out.extend_from_slice(bytes),
             None => self.copy_pieces(out),

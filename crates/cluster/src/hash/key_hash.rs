@@ -74,7 +74,7 @@ impl KeyHash {
     }
 
     /// Looks up a key hash by name, ignoring case.
-    pub fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .iter()
             .copied()

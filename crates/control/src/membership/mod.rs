@@ -13,4 +13,4 @@ pub use address::{Choice, Entry, Interfaces, choose};
 pub use place::{Facts, Listed, Place, Step, next};
 pub use quorum::{Quorum, Reach, has_half};
 pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};
-pub use takeover::{Outlook, TAKEOVER_AFTER, outlook};
+pub use takeover::{Outlook, outlook};

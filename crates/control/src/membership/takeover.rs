@@ -10,7 +10,7 @@ use cluster::transition::ResizeRecord;
 use crate::role::{Presence, Report};
 
 /// A restart of the coordinator's service, and most of its pauses, end within this time.
-pub const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// What a member without its coordinator concludes from the answers of the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
