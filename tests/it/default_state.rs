@@ -140,6 +140,41 @@ fn a_resize_outlasts_a_restart_and_a_takeover_even_if_no_written_server_is_left(
 
 #[test]
 #[ignore = "slow"]
+fn a_resize_outlasts_a_new_address_and_a_new_option_for_the_state() {
+    let [written, new] = nodes();
+    let servers = format!("a={}", written.addr());
+    let args = ["--sharded", &servers];
+    let mut machine = Machine::new();
+    let router = machine.start(&args);
+    settle(&router);
+    store(&router, "old");
+    let (code, said) = hearth(&router, &format!("replace a={} --yes", new.addr()));
+    assert_eq!(code, 0, "{said}");
+    store(&router, "new");
+
+    // A router that is running keeps its directory.
+    let beside = start_in(
+        machine.home.path(),
+        &["-p", &ports::unused().to_string(), "--sharded", &servers],
+    );
+    assert!(has_server(&beside, &written));
+    let directory = format!("hearth-router/127.0.0.1-{}", beside.addr().port());
+    stop(beside);
+    std::fs::remove_dir_all(machine.home.path().join(directory)).unwrap();
+    stop(router);
+
+    machine.port = ports::unused().to_string();
+    let named = machine.home.path().join("named");
+    for more in [&[][..], &["--state", named.to_str().unwrap()]] {
+        let router = machine.start(&[&args[..], more].concat());
+        settle(&router);
+        assert_eq!(count_of(&router, "new"), keys().len(), "{more:?}");
+        stop(router);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn other_servers_get_a_fresh_start_that_leaves_the_former_ones_alone() {
     let [former, other] = nodes();
     let machine = Machine::new();

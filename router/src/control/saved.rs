@@ -83,6 +83,21 @@ pub(super) struct SavedRecord {
 impl Saved {
     pub(crate) const FILE: &str = "configurations.json";
 
+    /// Whether a router without a coordinator has saved this, whose options or file had the server lists of `config`.
+    pub(crate) fn has_lists_of(&self, config: &Config) -> bool {
+        let listed = |lists: &Value| {
+            let mut found = BTreeSet::new();
+            add_listed(lists, &mut found);
+            found
+        };
+        let wanted = listed(config.definition.written());
+        self.record.as_ref().is_some_and(|record| {
+            let is_same = record.source == fingerprint(config.definition.written())
+                || listed(&serde_json::json!(record.written_lists)) == wanted;
+            record.cluster.is_none() && !wanted.is_empty() && is_same
+        })
+    }
+
     /// Whether `config` shares no server with the saved lists, neither as they were written nor as they are in force.
     pub(crate) fn has_only_other_servers(&self, config: &Config) -> bool {
         let mut saved = BTreeSet::new();

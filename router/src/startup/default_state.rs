@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use atomic_file::Survives;
 use invalidation::SpoolError;
 use rustix::fs::Access;
 
@@ -70,7 +71,7 @@ fn file_name(text: &str) -> String {
 }
 
 /// Where one router's directory can be.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Places {
     /// Contains the other two, or is the usual one.
     base: PathBuf,
@@ -110,6 +111,28 @@ impl Places {
             base,
             usual,
         })
+    }
+
+    /// The default directories that this user's routers have used on this host, whatever their addresses.
+    pub(super) fn all(&self) -> Vec<PathBuf> {
+        let host = self.user.lines().nth(1);
+        let is_from_here = |path: &PathBuf| {
+            path.symlink_metadata()
+                .is_ok_and(|found| found.is_dir() && is_own(&found))
+                && fs::read_to_string(path.join(USER_FILE)).is_ok_and(|user| user.lines().nth(1) == host)
+        };
+        let inside = paths_in(&self.base).unwrap_or_default();
+        Vec::from_iter(inside.into_iter().chain([self.base.clone()]).filter(is_from_here))
+    }
+
+    /// Takes one of [`Self::all`], unless a router is using it.
+    pub(super) fn take(&self, path: PathBuf) -> io::Result<Option<DefaultState>> {
+        let state = DefaultState {
+            reservation: Reservation::open(&path)?,
+            path,
+            places: self.clone(),
+        };
+        Ok(state.expect_free().is_ok().then_some(state))
     }
 
     /// The usual directory, if a start could write to it. Creates nothing.
@@ -266,22 +289,47 @@ impl DefaultState {
         base.sync_all()
     }
 
-    /// Removes the state of earlier routers. The directory of a service can have other files, which stay.
-    pub(super) fn clear(&self) -> io::Result<()> {
-        let paths = |directory: &Path| -> io::Result<Vec<PathBuf>> {
-            fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
-        };
+    /// The router's files and directories. That of a service can have others.
+    fn state(&self) -> io::Result<Vec<PathBuf>> {
         let is_segment = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "debt");
-        for path in paths(&self.path)? {
-            if is_state_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
-                fs::remove_file(path)?;
-            } else if !path.is_symlink() && paths(&path).is_ok_and(|inside| inside.iter().any(is_segment)) {
-                fs::remove_dir_all(path)?;
-            }
-        }
-        // This file goes last, so that the next start finishes an interrupted removal.
-        fs::remove_file(self.path.join(crate::control::Saved::FILE))
+        let mut paths = paths_in(&self.path)?;
+        paths.retain(|path| {
+            is_state_file(&path.file_name().unwrap_or_default().to_string_lossy())
+                || !path.is_symlink() && paths_in(path).is_ok_and(|inside| inside.iter().any(is_segment))
+        });
+        // This file comes last, so that the next start finishes an interrupted removal or copy.
+        paths.push(self.path.join(crate::control::Saved::FILE));
+        Ok(paths)
     }
+
+    /// Removes the state of earlier routers.
+    pub(super) fn clear(&self) -> io::Result<()> {
+        (self.state()?.iter()).try_for_each(|path| match path.is_dir() {
+            true => fs::remove_dir_all(path),
+            false => fs::remove_file(path),
+        })
+    }
+
+    /// Moves the state to `directory`, which may be on another disk.
+    pub(super) fn move_to(&self, directory: &Path) -> io::Result<()> {
+        copy(&self.state()?, directory)?;
+        self.clear()
+    }
+}
+
+fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+fn copy(paths: &[PathBuf], directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    paths.iter().try_for_each(|path| {
+        let target = directory.join(path.file_name().unwrap_or_default());
+        match path.is_dir() {
+            true => copy(&paths_in(path)?, &target),
+            false => atomic_file::replace(&target, &fs::read(path)?, Survives::PowerFailure),
+        }
+    })
 }
 
 /// The files of `docs/reference/stored-formats.md`, except the locks and the saved configurations.

@@ -89,6 +89,7 @@ pub(crate) fn start(
     if let Some(directory) = &default_state {
         state::enter(directory, &options, &checked.config, &disk)?;
     }
+    state::adopt_former(&options, &checked.config, &disk)?;
     let home = addresses::home(&options, &checked.config, &host);
     let ledger = takeover::patiently(timeout, || {
         ledger::open(&options, &checked.settings, &disk, &home)

@@ -91,6 +91,42 @@ pub(super) fn enter(
     Ok(())
 }
 
+/// Gives a directory without state that of a stopped router with the same servers, which is in a default directory. The
+/// router would otherwise forget its resizes and pending deletes when it gets another address, or `--state`.
+pub(super) fn adopt_former(options: &Options, config: &Config, disk: &Disk) -> Result<(), StartError> {
+    let is_new = |directory: &&PathBuf| !directory.join(Saved::FILE).exists();
+    let (Some(directory), None, Ok(places)) = (
+        options.spool.as_ref().filter(is_new),
+        &options.coordinator,
+        Places::of_this_process(""),
+    ) else {
+        return Ok(());
+    };
+    let mut formers = places.all();
+    formers.retain(|former| Saved::load(disk.files(), Some(former)).has_lists_of(config));
+    formers.sort_by_key(|former| {
+        former
+            .join(Saved::FILE)
+            .metadata()
+            .and_then(|file| file.modified())
+            .ok()
+    });
+    let mut free = formers
+        .into_iter()
+        .rev()
+        .filter_map(|former| places.take(former).ok()?);
+    let Some(former) = free.next() else {
+        return Ok(());
+    };
+    info!(from = %former.path.display(), to = %directory.display(), "the router moves its former state");
+    Ok(former
+        .move_to(directory)
+        .map_err(|source| invalidation::SpoolError::Io {
+            path: directory.clone(),
+            source,
+        })?)
+}
+
 /// Logs where the state is, unless the command line says so.
 pub(super) fn log(source: &StateSource, default: Option<&DefaultState>) {
     if let Some(state) = default {
