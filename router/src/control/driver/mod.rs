@@ -98,8 +98,8 @@ impl Driver {
         loop {
             self.learn_peers(peers.borrow_and_update().clone());
             let wake = self.round(&requests).await;
-            let is_cut_off = self.is_cut_off();
-            stranded::follow(&mut self.stranded, &self.shared, is_cut_off);
+            let may_move = self.is_cut_off() || self.serving.pausing().is_some();
+            stranded::follow(&mut self.stranded, &self.shared, may_move);
             let needs_all =
                 self.seen.offer.is_some() || self.hosts.is_moving() || !ledger.strangers().is_empty();
             reads_all.send_replace(needs_all);

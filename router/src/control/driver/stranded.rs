@@ -1,5 +1,6 @@
-//! The pending deletes of a router that is cut off. The others never learn of them, and may give this router up and
-//! copy the old values to other servers. When it returns, its deletes follow their keys.
+//! The pending deletes that no other router knows while keys move. The others may copy the old values to other servers,
+//! so these deletes follow their keys. That concerns a router that is cut off, or that is slow to announce its deletes
+//! before a switch of routes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ fn way_of(root: &Handle, key: &[u8]) -> (BTreeSet<Place>, Explanation) {
     (places.collect(), way)
 }
 
-/// Notes the pending deletes while the router is cut off, and places them anew when it serves again.
-pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, is_cut_off: bool) {
+/// Notes the pending deletes while keys `may_move` without them, and places them anew when it serves again.
+pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, may_move: bool) {
     let ledger = &shared.invalidations;
     let config = shared.config.load_full();
-    if is_cut_off {
+    if may_move {
         let Stranded { places, .. } = noted.get_or_insert_with(|| Stranded {
             config,
             places: BTreeSet::new(),
