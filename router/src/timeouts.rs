@@ -29,6 +29,8 @@ pub(crate) const HOLD_AFTER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A client that closes its connection before a write is this old has not timed out. It just wants no reply.
 pub(crate) const GIVEN_UP_AFTER: Duration = Duration::from_millis(250);
+/// A client that has timed out sends its command again within this time. Dalli pauses for 0.1 s, and memjs for 0.2 s.
+pub(crate) const RESENT_WITHIN: Duration = Duration::from_millis(300);
 /// How long a request waits for its client's earlier writes before the router looks at the requests behind it.
 pub(crate) const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
 

@@ -74,6 +74,17 @@ enum Fault {
     Pause(Duration),
 }
 
+impl Fault {
+    /// Strikes the third member, just before the clients begin.
+    async fn happen(self, site: &Site) {
+        sleep(2 * MS).await;
+        match self {
+            Self::Stop(end) => drop(site.stop(2, end).await),
+            Self::Pause(lasts) => pause(site, 2, lasts).await,
+        }
+    }
+}
+
 /// A client sends `pipelined` increments of each key during the fault, and again after each timeout. Returns the counters.
 async fn counters_after(site: &Site, fault: Fault, pipelined: usize) -> Vec<String> {
     assert_eq!(ask_all(site, 1, "set KEY 0 0 1~0~").await, ["STORED"; KEYS]);
@@ -88,14 +99,7 @@ async fn counters_after(site: &Site, fault: Fault, pipelined: usize) -> Vec<Stri
             }
         }
     };
-    let happens = async {
-        sleep(2 * MS).await;
-        match fault {
-            Fault::Stop(end) => drop(site.stop(2, end).await),
-            Fault::Pause(lasts) => pause(site, 2, lasts).await,
-        }
-    };
-    tokio::join!(biased; happens, join_all((0..KEYS).map(count)));
+    tokio::join!(biased; fault.happen(site), join_all((0..KEYS).map(count)));
     sleep(5 * SECOND).await;
     ask_all(site, 0, "get KEY~").await
 }
@@ -121,6 +125,99 @@ fn an_increment_that_its_client_sends_again_counts_once() {
             assert_ne!(counters(Some(Rule::GivenUpCommandsAreDropped)), once, "{fault:?}");
         }
     }
+}
+
+/// The holders release their locks during the fault, and again after each timeout. A rival at `member` takes each lock as
+/// soon as it can. Returns how many of the rivals' locks are gone afterwards.
+async fn locks_freed_after(site: &Site, fault: Fault, member: usize) -> usize {
+    assert_eq!(ask_all(site, 1, "add KEY 0 0 1~a~").await, ["STORED"; KEYS]);
+    let release = async |key| {
+        sleep(5 * MS).await;
+        loop {
+            let mut talk = Talk::with(&site.world, 1).await;
+            if (timeout(CLIENT_TIMEOUT, talk.ask(&of_key("delete KEY~", key), 1)).await).is_ok() {
+                break;
+            }
+            drop(talk);
+            sleep(200 * MS).await;
+        }
+    };
+    let take = async |key| {
+        let mut talk = Talk::with(&site.world, member).await;
+        while talk.ask(&of_key("add KEY 0 0 1~b~", key), 1).await.0 != ["STORED"] {
+            sleep(10 * MS).await;
+        }
+    };
+    let clients = join_all((0..KEYS).map(async |key| tokio::join!(biased; release(key), take(key))));
+    tokio::join!(biased; fault.happen(site), clients);
+    sleep(5 * SECOND).await;
+    let holders = ask_all(site, 0, "get KEY~").await;
+    holders.iter().filter(|holder| *holder != "b").count()
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_delete_that_its_client_sends_again_leaves_the_next_holders_lock() {
+    // The first pause ends between the client's timeout and its second delete.
+    let faults = [
+        Fault::Pause(600 * MS),
+        Fault::Pause(800 * MS),
+        Fault::Pause(3200 * MS),
+        Fault::Stop(End::Kill),
+        Fault::Stop(End::PowerFailure),
+    ];
+    let mut freed_without = 0;
+    for fault in faults {
+        for member in [0, 1] {
+            let freed = |without| {
+                among_members(without, async move |site| {
+                    locks_freed_after(&site, fault, member).await
+                })
+            };
+            assert_eq!(freed(None), 0, "{fault:?}, {member}");
+            freed_without += freed(Some(Rule::GivenUpCommandsAreDropped));
+        }
+    }
+    assert!(freed_without > KEYS, "{freed_without}");
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_delete_that_was_given_up_stands_in_for_no_delete_of_a_later_value() {
+    // `|` separates connections.
+    for later in [
+        "set KEY 0 0 1~7~|delete KEY~",
+        "add KEY 0 0 1 noreply~7~|delete KEY~",
+        "add KEY 0 0 1~7~delete KEY~",
+    ] {
+        among_members(None, async move |site| {
+            ask_all(&site, 1, "set KEY 0 0 1~0~").await;
+            let writes = async {
+                send_and_leave(&site, 1, "delete KEY~", CLIENT_TIMEOUT).await;
+                let send = async |(place, requests): (usize, &str)| {
+                    sleep(u32::try_from(place).unwrap() * 50 * MS).await;
+                    send_and_leave(&site, 1, requests, 3 * SECOND).await;
+                };
+                join_all(later.split('|').enumerate().map(send)).await;
+            };
+            tokio::join!(biased; pause(&site, 2, 700 * MS), writes);
+            assert_eq!(ask_all(&site, 0, "get KEY~").await, ["END"; KEYS], "{later}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn a_delete_that_is_not_sent_again_delays_the_next_write_only_briefly() {
+    among_members(None, async |site| {
+        ask_all(&site, 1, "set KEY 0 0 1~0~").await;
+        let leave = send_and_leave(&site, 1, "delete KEY~", CLIENT_TIMEOUT);
+        tokio::join!(biased; pause(&site, 2, 550 * MS), leave);
+        let resumed = elapsed();
+        assert_eq!(ask_all(&site, 1, "add KEY 0 0 1~1~").await, ["STORED"; KEYS]);
+        assert!(elapsed() < resumed + 350 * MS, "{:?}", elapsed() - resumed);
+        assert_eq!(ask_all(&site, 1, "delete KEY~").await, ["DELETED"; KEYS]);
+    });
 }
 
 #[test]

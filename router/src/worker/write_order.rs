@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use invalidation::Doubt;
+use servers::clock::{self, Micros};
 use servers::server::{FailureReply, Server};
 
 use super::core::Core;
@@ -72,6 +73,9 @@ impl Core {
             _ => None,
         };
         let is_held = follows_get || way.is_some();
+        // The worker's own time can be older than the request.
+        let resent_at = (request.op == Op::Delete && unparsed.is_none() && self.has_one_request(id))
+            .then(|| Micros(clock::micros()));
         let recipient = recipient(to).expect("a client's write has a recipient");
         (self.own_writes.by_recipient).insert(
             recipient,
@@ -80,6 +84,7 @@ impl Core {
                 began_us: unparsed.map_or(arrival.at_us, |write| write.since_us),
                 awaited_by,
                 is_held,
+                resent_at,
                 is_conditional_delete: request.op == Op::Delete
                     && request.has_condition()
                     && self.config.is_only_sharded(),
@@ -94,6 +99,10 @@ impl Core {
         }
     }
 
+    fn has_one_request(&self, id: ClientId) -> bool {
+        (self.sessions.clients.get(id)).is_some_and(|client| client.queue.len() == 1)
+    }
+
     /// The place that a client's next write has got while it was [unparsed](super::writes::unparsed).
     #[inline]
     fn take_unparsed(&mut self, id: ClientId, key: u64) -> Option<UnparsedWrite> {
@@ -106,8 +115,10 @@ impl Core {
     pub(super) fn requester_of(&mut self, to: ReplyTo) -> Option<Requester> {
         let recipient = self.calls.recipient(to);
         let (id, since_us) = self.awaited_write(recipient)?;
+        let resent_at = self.own_writes.get_mut(recipient)?.resent_at;
         let client = self.sessions.clients.get(id);
         Some(Requester {
+            resent_at,
             departure: client.map_or_else(Departure::past, |client| client.departure.clone()),
             since_us,
             is_only_way: self.calls.is_only_way(to),

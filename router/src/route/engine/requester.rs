@@ -2,7 +2,7 @@
 //! command again on a new one, so the first must not take effect too.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use servers::clock::{self, Micros};
 use servers::server::FailureReply;
@@ -19,21 +19,29 @@ pub(crate) const DROPPED: Reply = Reply::Failed {
     gets: FailureReply::Error,
 };
 
-/// Whether a client has closed its connection. Any worker can read it.
+/// When a client has closed its connection, in [`clock::micros`], or 0. Any worker can read it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Departure(Arc<AtomicBool>);
+pub(crate) struct Departure(Arc<AtomicU64>);
 
 impl Departure {
     pub(crate) fn past() -> Self {
-        Self(Arc::new(AtomicBool::new(true)))
+        let departure = Self::default();
+        departure.note();
+        departure
     }
 
     pub(crate) fn note(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        if !self.has_happened() {
+            self.0.store(clock::micros().max(1), Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn time(&self) -> Option<Micros> {
+        Some(Micros(self.0.load(Ordering::Relaxed))).filter(|time| time.0 > 0)
     }
 
     pub(crate) fn has_happened(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.time().is_some()
     }
 }
 
@@ -45,15 +53,26 @@ pub(crate) struct Requester {
     pub since_us: u64,
     /// False if a route has sent the write elsewhere too, or would do so after an error.
     pub is_only_way: bool,
+    /// When the router read the write, if it is a delete that its client may have sent before, on another connection.
+    pub resent_at: Option<Micros>,
 }
 
 impl Requester {
+    /// The earliest time at which the client can give up.
+    pub(crate) fn timeout(&self) -> Micros {
+        Micros(self.since_us).after(GIVEN_UP_AFTER)
+    }
+
+    pub(crate) fn may_time_out(&self) -> bool {
+        self.timeout() <= Micros(clock::micros()) && !host::without(host::Rule::GivenUpCommandsAreDropped)
+    }
+
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.departure.has_happened() && self.may_time_out()
+    }
+
     /// Whether the write must be dropped. Ask this just before the step that takes effect.
     pub(crate) fn has_given_up(&self, op: Op) -> bool {
-        self.departure.has_happened()
-            && self.is_only_way
-            && Fate::of(op, Event::GivenUp) == Fate::Forgotten
-            && Micros(self.since_us).after(GIVEN_UP_AFTER) <= Micros(clock::micros())
-            && !host::without(host::Rule::GivenUpCommandsAreDropped)
+        self.has_timed_out() && self.is_only_way && Fate::of(op, Event::GivenUp) == Fate::Forgotten
     }
 }

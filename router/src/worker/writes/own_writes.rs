@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ahash::AHashMap;
+use servers::clock::Micros;
 use servers::server::Server;
 
 use super::open_writes::Ticket;
@@ -25,6 +26,8 @@ pub(crate) struct OwnWrite {
     /// The client, unless it waits for no reply.
     pub awaited_by: Option<ClientId>,
     pub is_held: bool,
+    /// See [`Requester::resent_at`](crate::route::engine::requester::Requester::resent_at).
+    pub resent_at: Option<Micros>,
     /// Whether this is a delete with a cas unique, on which no route or migration relies.
     pub is_conditional_delete: bool,
     /// The refused write that needs no clean-up any more if this one is stored.

@@ -17,6 +17,7 @@
 //! | `reserve` | the first two steps of an `add` in one round trip |
 //! | `effect` | finds the result of a command whose leader has failed |
 //! | `writes` | lets a router's writes of one key share a lease |
+//! | `resent_deletes` | lets a delete run once although its client sends it again |
 //! | `at_once` | the markers of late stores |
 //! | `pace` | notices slow writes, so that a slow server is set aside |
 //! | `restore` | copies an item to an owner that lacks it |
@@ -58,6 +59,7 @@ mod waiting_gets;
 mod keep_alive;
 
 mod read;
+mod resent_deletes;
 mod reserve;
 
 mod write;

@@ -32,6 +32,7 @@ use super::votes::{Timing, Verdict, Vote, verdict};
 use crate::counters::write_paths::WritePath;
 use crate::route::engine::TaskContext;
 use crate::route::engine::deadline::CHECK_EVERY;
+use crate::route::engine::requester::Requester;
 use crate::route::engine::task::Subrequest;
 use crate::route::pool::held::Held;
 use crate::wire::reply::{Kind, Reply};
@@ -177,10 +178,8 @@ impl<'m> Write<'m> {
         }
         let votes = Vec::from_iter(self.ballots.borrow().iter().map(|ballot| ballot.vote));
         match verdict(self.request.op, &votes, self.replicas.len(), self.timing(&missed)) {
-            // The leader path drops it.
-            Verdict::Commit if self.cx.is_given_up(self.request) => {
-                Box::pin(self.abort(WritePath::Late, missed)).await
-            }
+            // The leader path drops it, or waits for it to be sent again.
+            Verdict::Commit if self.may_be_resent() => Box::pin(self.abort(WritePath::Late, missed)).await,
             Verdict::Commit => Staged::Done(self.commit()),
             Verdict::Refuse if self.request.op == Op::Add => {
                 Staged::Done(Reply::plain(Kind::NotStored, self.request))
@@ -188,6 +187,11 @@ impl<'m> Write<'m> {
             Verdict::Refuse => Staged::Done(Reply::plain(Kind::Exists, self.request)),
             Verdict::Abort(reason) => Box::pin(self.abort(reason, missed)).await,
         }
+    }
+
+    fn may_be_resent(&self) -> bool {
+        let has_timed_out = (self.cx.requester.as_ref()).is_some_and(Requester::has_timed_out);
+        has_timed_out && (self.request.op == Op::Delete || self.cx.is_given_up(self.request))
     }
 
     /// Keeps the leases of the stages while the write waits for a slow replica, so that no get recovers it.

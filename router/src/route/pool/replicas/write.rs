@@ -36,12 +36,13 @@ use super::missed::Missed;
 use super::owners::Owners;
 use super::placeholders::{self, Placed};
 use super::read::Start;
+use super::resent_deletes::{ResentDeletes, await_resend};
 use super::reserve::reserve;
 use super::rivals::Rivals;
 use super::survey::{Batch, Survey};
 use super::uniques::tagged;
 use crate::route::engine::TaskContext;
-use crate::route::engine::requester::DROPPED;
+use crate::route::engine::requester::{DROPPED, Requester};
 use crate::route::engine::task::{Subrequest, join_all, unix};
 use crate::route::pool::held::{Held, as_reply_to, is_done};
 use crate::wire::failure::UpstreamError;
@@ -88,7 +89,10 @@ struct Write<'m, 't> {
     cx: &'m TaskContext,
     /// Any request for the key.
     request: &'m Rc<OwnedRequest>,
-    is_given_up: &'m dyn Fn(usize) -> bool,
+    requester: &'m dyn Fn(usize) -> Option<Requester>,
+    resent_deletes: &'m ResentDeletes,
+    /// The client of a delete that has ended the turn, because it may be sent again.
+    may_resend: Option<Requester>,
     lease: &'t KeyLease<'m>,
     missed: Missed<'m>,
     survey: Survey<'m>,
@@ -118,8 +122,9 @@ pub(super) struct Order<'m> {
     /// The first request of each batch.
     pub request: &'m Rc<OwnedRequest>,
     pub batch: Batch<'m>,
-    /// Whether the request in this place of the last batch must be dropped, because its client has given up.
-    pub is_given_up: &'m dyn Fn(usize) -> bool,
+    /// The client of the request in this place of the last batch.
+    pub requester: &'m dyn Fn(usize) -> Option<Requester>,
+    pub resent_deletes: &'m ResentDeletes,
     pub purpose: Purpose,
     pub deadline: Micros,
 }
@@ -167,7 +172,9 @@ pub(super) async fn write<'m>(
             owners,
             cx,
             request,
-            is_given_up: order.is_given_up,
+            requester: order.requester,
+            resent_deletes: order.resent_deletes,
+            may_resend: None,
             lease: &lease,
             missed,
             placed: survey.placed.take().unwrap_or_default(),
@@ -224,7 +231,7 @@ enum Whom {
     Everyone,
 }
 
-fn is_plain_delete(request: &OwnedRequest) -> bool {
+pub(super) fn is_plain_delete(request: &OwnedRequest) -> bool {
     request.op == Op::Delete && !request.has_condition() && !request.keeps_item()
 }
 
@@ -261,19 +268,29 @@ impl<'m> Write<'m, '_> {
         self.owners.tag(member, &self.request.key, &self.request.hashed)
     }
 
+    fn is_given_up(&self, place: usize, request: &OwnedRequest) -> bool {
+        (self.requester)(place).is_some_and(|requester| requester.has_given_up(request.op))
+    }
+
     async fn run(&mut self, batch: &[Rc<OwnedRequest>]) {
         let mut steps = 0;
         let mut only_refuses = true;
         while let rest @ [first, ..] = &batch[self.replies.len()..]
             && steps < STEPS_MAX
             && self.loss.is_none()
+            && self.may_resend.is_none()
             && !self.needs_new_lease
             && self.missed.withdrawal.is_none()
             && !self.lease.may_have_ended()
         {
             let place = self.replies.len();
-            if (self.is_given_up)(place) {
+            if self.is_given_up(place, first) {
                 self.replies.push(DROPPED);
+                continue;
+            }
+            let requester = (self.requester)(place);
+            if self.resent_deletes.is_done(first, requester.as_ref()) {
+                self.replies.push(Reply::plain(Kind::NotFound, first));
                 continue;
             }
             let request = self.for_leader(first);
@@ -281,6 +298,9 @@ impl<'m> Write<'m, '_> {
             only_refuses &= refusal.is_some();
             if is_plain_delete(&request) {
                 self.delete(&request).await;
+                // While the servers change, some writes take no lease.
+                self.may_resend =
+                    requester.filter(|client| client.may_time_out() && !self.owners.is_changing());
             } else if let Some(refusal) = refusal {
                 self.refuse(&request, refusal).await;
             } else if self.survey.held.is_item() && matches!(request.op, Op::Get | Op::Gets) {
@@ -290,8 +310,8 @@ impl<'m> Write<'m, '_> {
             } else {
                 let has_company = request.op == Op::Set || self.survey.held.is_item() && !is_touch(&request);
                 let others = &rest[1..if has_company { alike(rest) } else { 1 }];
-                let awaited =
-                    (others.iter().zip(place + 1..)).take_while(|(_, place)| !(self.is_given_up)(*place));
+                let awaited = (others.iter().zip(place + 1..))
+                    .take_while(|(other, place)| !self.is_given_up(*place, other));
                 let others = awaited.map(|(other, _)| self.for_leader(other));
                 let run = Vec::from_iter([request].into_iter().chain(others));
                 let before = self.replies.len();
@@ -645,8 +665,10 @@ impl<'m> Write<'m, '_> {
                 .extend(run.iter().map(|_| error.clone().failing_as(gets)));
         }
         // Step 2 can have waited for the other routers, and a client can have given up meanwhile.
-        let mut places = self.replies.len()..self.replies.len() + run.len();
-        if self.lease.may_have_ended() || self.needs_new_lease || places.any(self.is_given_up) {
+        let is_given_up = (self.replies.len()..)
+            .zip(run)
+            .any(|(place, request)| self.is_given_up(place, request));
+        if self.lease.may_have_ended() || self.needs_new_lease || is_given_up {
             return;
         }
         let ended = cx.connections_ended();
@@ -838,6 +860,10 @@ impl<'m> Write<'m, '_> {
         if self.has_changed() {
             self.missed.announce_again(request, cx).await;
         }
+        let resent_in = match &self.may_resend {
+            Some(requester) if self.missed.withdrawal.is_none() => await_resend(requester, cx).await,
+            _ => None,
+        };
         let value = match std::mem::replace(&mut self.result, NewValue::AtLeader) {
             // The other routers go on reading the leader, which may not have run the command.
             _ if self.missed.withdrawal.is_some() && self.missed.has(leader) => None,
@@ -900,7 +926,17 @@ impl<'m> Write<'m, '_> {
             self.replies
                 .fill(Reply::server_error("the write has taken too long: try again"));
         }
-        self.written()
+        let resent_deletes = self.resent_deletes;
+        let is_sure = was_kept && self.missed.withdrawal.is_none();
+        let written = self.written();
+        if let Some(arrivals) = resent_in
+            && is_sure
+            && (written.replies.last())
+                .is_some_and(|reply| matches!(reply.kind(), Kind::Deleted | Kind::NotFound))
+        {
+            resent_deletes.expect(&request.key, arrivals);
+        }
+        written
     }
 
     const fn has_changed(&self) -> bool {

@@ -14,6 +14,7 @@ use super::member::Member;
 use super::missed::Missed;
 use super::owners::Owners;
 use super::pace::Pace;
+use super::resent_deletes::ResentDeletes;
 use super::restore::Repairs;
 use super::rivals::{Demand, Rivals};
 use super::staged::{self, Aborted, Staged};
@@ -48,6 +49,7 @@ pub(super) struct SharedWrites {
     queues: Box<[KeyQueues<Queued, Reply>]>,
     hasher: ahash::RandomState,
     rivals: Rivals,
+    resent_deletes: ResentDeletes,
 }
 
 impl Default for SharedWrites {
@@ -56,6 +58,7 @@ impl Default for SharedWrites {
             queues: (0..SHARDS).map(|_| KeyQueues::default()).collect(),
             hasher: ahash::RandomState::new(),
             rivals: Rivals::default(),
+            resent_deletes: ResentDeletes::default(),
         }
     }
 }
@@ -112,6 +115,10 @@ impl Writes {
         if let Some(reply) = answered {
             paths.count(obstacle.unwrap_or(WritePath::Contested));
             return reply;
+        }
+        if (self.shared.resent_deletes).is_done(request, cx.requester.as_ref()) {
+            paths.count(WritePath::Late);
+            return Reply::plain(Kind::NotFound, request);
         }
         let began = cx.now();
         let staged = match obstacle {
@@ -184,11 +191,7 @@ impl Writes {
                 .map(|waiter| Rc::new(waiter.job.request.clone()));
             [Rc::clone(request)].into_iter().chain(others).collect()
         };
-        let is_given_up = |place: usize| {
-            let waiting = waiting.borrow();
-            let Queued { request, requester } = &waiting[place].job;
-            (requester.as_ref()).is_some_and(|requester| requester.has_given_up(request.op))
-        };
+        let requester = |place: usize| waiting.borrow()[place].job.requester.clone();
         let mut attempts = 0;
         while cx.now() < deadline() {
             attempts += 1;
@@ -208,7 +211,8 @@ impl Writes {
             let order = Order {
                 request,
                 batch: &batch,
-                is_given_up: &is_given_up,
+                requester: &requester,
+                resent_deletes: &self.shared.resent_deletes,
                 purpose: std::mem::replace(&mut purpose, Purpose::Commands),
                 deadline: deadline(),
             };
@@ -318,7 +322,8 @@ impl Writes {
         let order = Order {
             request,
             batch: &|| vec![Rc::clone(request)],
-            is_given_up: &|_| false,
+            requester: &|_| None,
+            resent_deletes: &self.shared.resent_deletes,
             purpose: Purpose::EqualCopies,
             deadline: cx.now().after(self.lease_wait_max),
         };
@@ -347,7 +352,8 @@ impl Writes {
         let order = Order {
             request,
             batch: &|| vec![Rc::clone(request)],
-            is_given_up: &|_| false,
+            requester: &|_| None,
+            resent_deletes: &self.shared.resent_deletes,
             purpose: Purpose::Recovery,
             deadline: cx.now().after(self.lease_wait_max),
         };
