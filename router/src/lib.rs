@@ -49,6 +49,7 @@ mod control;
 mod member;
 
 mod admin;
+mod tasks;
 
 mod startup;
 

@@ -256,6 +256,12 @@ impl Shared {
         tokio::time::sleep_until(due.into()).await;
     }
 
+    /// How many routers are known to use the servers, with this one.
+    pub(crate) fn routers(&self) -> usize {
+        let listed = (self.cluster.as_ref()).map_or(0, |cluster| cluster.view.lock().routers.len());
+        listed.max(self.server_lists.other_routers() + 1)
+    }
+
     /// Where the cluster's records are kept, for operators.
     pub(crate) fn coordinator_place(&self) -> Option<String> {
         let Some(role) = &self.role else {

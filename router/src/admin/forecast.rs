@@ -1,11 +1,14 @@
 //! Forecasts a pool's misses with more or less memory, by combining its servers' estimates.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 
 use admin_api::forecast::Row;
 use serde_json::{Value, json};
+use servers::Process;
 use service::charts::dashboard;
 
+use crate::control::observer::Line;
 use crate::route::pool::checked::PoolView;
 
 /// A server's reply to `stats forecast`.
@@ -192,6 +195,22 @@ pub(super) fn of_pool(servers: &[(u64, Answer)], keys: Keys) -> Value {
         "misses_per_second": misses,
         "prefixes": prefixes.collect::<Vec<Value>>(),
     })
+}
+
+/// Asks a `cache-node` what more or less memory would change. `process` comes from [`Line::read`].
+pub(super) async fn ask(line: &mut Line, process: &Process) -> io::Result<Answer> {
+    if process.contents_id.is_none() {
+        return Ok(Answer::Unknown);
+    }
+    let mut lines = HashMap::new();
+    line.ask(b"stats forecast\r\n").await?;
+    let add = |name: &str, value: &str| drop(lines.insert(name.to_owned(), value.to_owned()));
+    match line.reply(add).await {
+        Ok(()) => Ok(Answer::read(&lines)),
+        // A proxy in front of the node may refuse the command.
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Answer::Unknown),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]

@@ -35,7 +35,6 @@ mod request_logs;
 pub(crate) mod stops;
 mod typed;
 mod unkept;
-mod visit;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,6 +59,7 @@ use serde_json::{Value, json};
 use servers::clock;
 use servers::tls::ReloadMode;
 
+use crate::control::observer::Observer;
 use crate::control::{Control, ListsInForce};
 use crate::counters::ServerCounters;
 use crate::metrics;
@@ -77,6 +77,7 @@ use recorder::Recorder;
 pub(crate) struct Admin {
     pub shared: Arc<Shared>,
     pub control: Control,
+    pub observer: Arc<Observer>,
     /// The router accepts no new clients. `/readyz` reports this, so that load balancers stop sending
     /// traffic.
     pub draining: Arc<AtomicBool>,
@@ -117,7 +118,7 @@ impl Admin {
 
 /// Builds the admin server's routes.
 pub(crate) fn router(admin: Admin) -> Router {
-    let recorder = Recorder::start(&admin.shared);
+    let recorder = Recorder::start(&admin.shared, &admin.observer);
     let record = cluster_history::Record::start(&admin, &recorder);
     let latencies = latency::Latencies::start(&admin.shared);
     Router::new()

@@ -15,8 +15,8 @@ use servers::{ServerStats, clock, proxy, refuses_key_lists};
 use service::look_up_in_thread;
 use tokio::time::timeout;
 
-use super::visit::{Line, Reading};
 use crate::control::holds_placeholders;
+use crate::control::observer::{Line, Reading};
 use crate::shared::Shared;
 
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -27,6 +27,7 @@ mod workers;
 mod clean_ups;
 mod copy_keys;
 mod machines;
+pub(crate) mod observer;
 mod other_routers;
 
 mod builder;

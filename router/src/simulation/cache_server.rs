@@ -12,7 +12,7 @@ use cache_node::simulated::{Connection, Process, Saved, Served, Snapshot};
 use host::simulation::{Listener, Machine, Stream, elapsed};
 use host::{clock, random};
 use protocol::UnixSeconds;
-use protocol::stage::{LEASE_TTL, STAT_STAGES};
+use protocol::stage::{LEASE_TTL, STAT_OVERDUE, STAT_STAGES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
@@ -346,6 +346,9 @@ impl Running {
                 ServerKind::Node | ServerKind::SavingNode => {}
             }
         }
+        if input.starts_with(b"stats first_hits") {
+            self.server.stages.note_keep_alives();
+        }
         let is_stats = input.starts_with(b"stats\r\n");
         let before = out.len();
         let is_list =
@@ -393,10 +396,18 @@ impl Running {
                 Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
                     own += line
                 }
-                Some(STAT_STAGES) if self.server.stages.is_on && self.kind != ServerKind::Memcached => {
+                Some(STAT_STAGES | STAT_OVERDUE)
+                    if self.server.stages.is_on && self.kind != ServerKind::Memcached =>
+                {
                     own += line
                 }
                 Some(name) if name.starts_with("hearth_forg") && self.traits.is_recent => own += line,
+                Some("limit_maxbytes") if self.server.stages.seem_full.get() => {
+                    own += line;
+                    own += &line.replace("limit_maxbytes", "bytes");
+                }
+                Some("limit_maxbytes") => own += line,
+                Some("hearth_first_hits") if self.kind != ServerKind::Memcached => own += line,
                 Some("hearth_counters") if self.traits.is_recent => own += line,
                 None | Some("uptime" | "time" | "version" | "curr_items" | "total_items" | "cmd_flush") => {
                     own += line

@@ -26,6 +26,7 @@ const SESSIONS: usize = 24;
 pub(super) async fn tell(plan: MemberPlan) -> Verdict {
     let mut dice = Dice(!plan.seed);
     let site = Site::new(plan.join, plan.stages, &mut dice);
+    (site.world.stages.seem_full).set(super::stages::seem_full_in(plan.seed));
     let world = &site.world;
     if site.found(plan.members).await {
         for _ in 0..3 {

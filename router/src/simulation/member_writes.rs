@@ -127,13 +127,13 @@ fn an_increment_that_its_client_sends_again_counts_once() {
     }
 }
 
-/// The holders release their locks during the fault, and again after each timeout. A rival at `member` takes each lock as
-/// soon as it can. Returns how many of the rivals' locks are gone afterwards.
+/// The holders release their locks during the fault, and once more after a timeout, as Dalli and memjs do. A rival at
+/// `member` takes each lock as soon as it can. Returns how many of the rivals' locks are gone afterwards.
 async fn locks_freed_after(site: &Site, fault: Fault, member: usize) -> usize {
     assert_eq!(ask_all(site, 1, "add KEY 0 0 1~a~").await, ["STORED"; KEYS]);
     let release = async |key| {
         sleep(5 * MS).await;
-        loop {
+        for _attempt in 0..2 {
             let mut talk = Talk::with(&site.world, 1).await;
             if (timeout(CLIENT_TIMEOUT, talk.ask(&of_key("delete KEY~", key), 1)).await).is_ok() {
                 break;
@@ -214,6 +214,7 @@ fn a_delete_that_is_not_sent_again_delays_the_next_write_only_briefly() {
         let leave = send_and_leave(&site, 1, "delete KEY~", CLIENT_TIMEOUT);
         tokio::join!(biased; pause(&site, 2, 550 * MS), leave);
         let resumed = elapsed();
+        sleep(50 * MS).await;
         assert_eq!(ask_all(&site, 1, "add KEY 0 0 1~1~").await, ["STORED"; KEYS]);
         assert!(elapsed() < resumed + 350 * MS, "{:?}", elapsed() - resumed);
         assert_eq!(ask_all(&site, 1, "delete KEY~").await, ["DELETED"; KEYS]);
@@ -356,6 +357,21 @@ fn an_item_that_all_members_change_expires_after_its_ttl() {
         assert!(error < 1100 * MS, "{change}: {error:?}");
     }
     assert!(worst_error(Some(Rule::ReplicasKeepTheirExpiry), "incr KEY 1~") > 2 * SECOND);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn only_full_servers_get_keep_alives() {
+    among_members(None, async |site| {
+        for is_full in [false, true] {
+            site.world.stages.seem_full.set(is_full);
+            sleep(3 * SECOND).await;
+            ask_all(&site, 0, "set KEY 0 0 1~0~").await;
+            ask_all(&site, 0, "get KEY~").await;
+            sleep(2 * SECOND).await;
+            assert_eq!(site.world.stages.counts.get().keep_alives > 0, is_full);
+        }
+    });
 }
 
 #[test]

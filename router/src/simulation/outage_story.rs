@@ -29,6 +29,7 @@ const BRIDGED_MAX: Duration = Duration::from_millis(1500);
 pub(super) async fn tell(plan: OutagePlan, excuses: Sender<BTreeMap<Limit, u64>>) -> Verdict {
     let mut dice = Dice(!plan.seed);
     let site = Site::new(Join::Addresses, plan.stages, &mut dice);
+    (site.world.stages.seem_full).set(super::stages::seem_full_in(plan.seed));
     if site.found(plan.members).await {
         let mut all = site.addresses();
         let victim = match plan.victim {

@@ -120,6 +120,8 @@ pub(super) struct Cluster {
     pub hides_errors: bool,
     /// Whether the servers show that they stage writes, if they are nodes. Otherwise they act as with `-M` or `-X`.
     pub stages: bool,
+    /// Whether the servers claim to be full, so that the routers send keep-alives.
+    pub seem_full: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -436,6 +438,7 @@ impl Cluster {
             idle_router: None,
             hides_errors: false,
             stages: false,
+            seem_full: false,
         }
     }
 

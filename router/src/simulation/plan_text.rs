@@ -169,7 +169,7 @@ plain!(bool, u8, u32, u64, usize);
 fields! {
     Cluster: profile, routers, workers, coordinator, on_partition, pool, copies, zones, extra, servers, server_kind,
     server_timeout, router_dead_after, latency_max_ms, clocks_differ_ms, names_ttl, has_tags, has_second_pool,
-    layout, idle_router, hides_errors; stages
+    layout, idle_router, hides_errors; stages, seem_full
 }
 
 enums! {

@@ -13,11 +13,10 @@ use coordination::records::Addresses;
 use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
-use protocol::stage::LEASE_TTL;
 use serde_json::{Value, json};
 use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::coordinator::{self, Calls, Host};
 use super::member_host::MemberStart;
@@ -29,6 +28,7 @@ use crate::shared::Shared;
 use crate::startup::assemble::{Assembled, Checked, control_settings};
 use crate::startup::cluster::{Coordination, among_routers};
 use crate::startup::{StartError, ledger};
+use crate::tasks::{self, Ending, Tasks};
 use crate::worker::listener::Listeners;
 use crate::worker::{self, Worker, WorkerHandle};
 
@@ -264,26 +264,23 @@ impl RouterProcess {
         let accepting = host::spawn(accept(listener, workers.clone()));
 
         let (ended, has_ended) = watch::channel(false);
-        let (control, driver) = Control::new(Arc::clone(&shared), driver, workers.clone(), file, has_ended);
-        let driver = host::spawn(driver);
         let is_draining = Arc::new(AtomicBool::new(false));
-        let worker = workers[0].clone();
-        let is_refusing = Arc::clone(&is_draining);
-        let connect = move || match is_refusing.load(Ordering::Relaxed) {
-            true => Err(std::io::ErrorKind::NotConnected.into()),
-            false => worker.connect(),
+        let background = Tasks {
+            shared: Arc::clone(&shared),
+            workers: workers.clone(),
+            driver,
+            file,
+            config_poll: None,
+            member,
+            ending: Ending {
+                draining: Arc::clone(&is_draining),
+                drained_since: Arc::default(),
+                drain_timeout: options.drain_timeout,
+                ended: has_ended,
+            },
         };
-        host::spawn(Arc::clone(&shared).run_database(Arc::new(connect)));
-        let member = member.map(|identity| Membership::new(identity, Arc::clone(&shared), control.clone()));
-        if let Some(member) = member.clone() {
-            host::spawn(async move {
-                member.run().await;
-                machine.kill();
-            });
-        }
-        if start.cluster.stages {
-            host::spawn(report_overdue_stages(Arc::clone(&shared)));
-        }
+        let (tasks::Started { control, member, .. }, until_end) = background.start(move || machine.kill());
+        let driver = host::spawn(until_end);
         control.started().await;
         let running = Rc::new(Running {
             shared,
@@ -320,14 +317,6 @@ impl RouterProcess {
             server.finish_stages().await;
         }
         Ok(())
-    }
-}
-
-/// Stands for the task that reads the servers' statistics. It starts a sweep also if no stage is overdue.
-async fn report_overdue_stages(shared: Arc<Shared>) {
-    loop {
-        sleep(LEASE_TTL).await;
-        shared.live.staging.note_overdue();
     }
 }
 

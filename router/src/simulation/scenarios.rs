@@ -47,6 +47,7 @@ impl Plan {
         plan.draw_layout();
         plan.draw_error_replies();
         plan.cluster.stages = super::stages::are_in_seed(seed);
+        plan.cluster.seem_full = super::stages::seem_full_in(seed);
         plan.events.sort_by_key(|event| event.at);
         plan.skip_idle_time();
         plan.draw_revert();

@@ -157,6 +157,7 @@ impl World {
             edit_options: Cell::new(|_| {}),
             stages: Rc::new(StageLog {
                 is_on: cluster.stages,
+                seem_full: cluster.seem_full.into(),
                 ..StageLog::default()
             }),
         });

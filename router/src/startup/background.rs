@@ -1,7 +1,6 @@
-//! The background thread: `control`, the admin server and signals. It is never on the request path.
+//! The background thread: the [tasks](crate::tasks), the admin server and signals. It is never on the request path.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -16,11 +15,9 @@ use tracing::warn;
 use super::running::{Signals, Stop};
 use crate::admin::{self, Admin, journal};
 use crate::control::{ConfigFile, Control, Driver, ListsInForce};
-use crate::counters::recent::SAMPLE_EVERY;
 use crate::member::{Identity, Membership};
-use crate::server_lists::COMPARISON_TICK;
 use crate::shared::Shared;
-use crate::stats::results::Figures;
+use crate::tasks::{Ending, Started, Tasks};
 use crate::worker::common::Common;
 
 /// The background thread's inputs.
@@ -63,30 +60,30 @@ impl Background {
     }
 
     async fn serve(self, hears: mpsc::Sender<()>) {
-        let workers = self.stop.workers.clone();
-        let ended = self.stop.ended.subscribe();
-        let (control, driver) =
-            Control::new(Arc::clone(&self.shared), self.driver, workers, self.file, ended);
-        if let Some(worker) = self.stop.workers.first() {
-            let worker = worker.clone();
-            let draining = Arc::clone(&self.stop.draining);
-            let connect = move || match draining.load(Ordering::Relaxed) {
-                true => Err(io::ErrorKind::NotConnected.into()),
-                false => worker.connect(),
-            };
-            tokio::task::spawn_local(Arc::clone(&self.shared).run_database(Arc::new(connect)));
-        }
-        let regions = host::spawn(send_to_regions(Arc::clone(&self.shared), self.stop.clone()));
+        let tasks = Tasks {
+            shared: Arc::clone(&self.shared),
+            workers: self.stop.workers.clone(),
+            driver: self.driver,
+            file: self.file,
+            config_poll: self.config_poll,
+            member: self.member,
+            ending: Ending {
+                draining: Arc::clone(&self.stop.draining),
+                drained_since: Arc::clone(&self.stop.drained_since),
+                drain_timeout: self.stop.drain_timeout,
+                ended: self.stop.ended.subscribe(),
+            },
+        };
+        let asked = Arc::clone(&self.stop.asked);
+        let (
+            Started {
+                control,
+                member,
+                observer,
+            },
+            until_end,
+        ) = tasks.start(move || asked.notify_one());
         host::spawn(journal::write(Arc::clone(&self.shared)));
-        let member = (self.member)
-            .map(|identity| Membership::new(identity, Arc::clone(&self.shared), control.clone()));
-        if let Some(member) = member.clone() {
-            let asked = Arc::clone(&self.stop.asked);
-            host::spawn(async move {
-                member.run().await;
-                asked.notify_one();
-            });
-        }
         let mut announcer = None;
         if !self.admin.is_empty() {
             let stop = self.stop.clone();
@@ -94,6 +91,7 @@ impl Background {
             let admin = Admin {
                 shared: Arc::clone(&self.shared),
                 control: control.clone(),
+                observer,
                 draining: Arc::clone(&self.stop.draining),
                 leave: Arc::new(move || stop.leave()),
                 await_lock_holders: Arc::new(move || {
@@ -123,11 +121,6 @@ impl Background {
                 });
             }
         }
-        host::spawn(compare_lists(Arc::clone(&self.shared)));
-        host::spawn(sample_rates(Arc::clone(&self.shared)));
-        if let Some(pause) = self.config_poll {
-            host::spawn(control.clone().watch_files(pause.max(POLL_MIN)));
-        }
         if self.signals == Signals::Obey {
             match SignalStreams::new() {
                 Ok(heard) => {
@@ -146,50 +139,7 @@ impl Background {
             drop(hears);
         };
         host::spawn(started);
-        // The control loop runs in this task, so that a panic in it stops the router.
-        driver.await;
-        let _panicked = regions.await;
-    }
-}
-
-/// What a stopping router keeps of its drain timeout, to save and report the last deletes for other regions.
-const LAST_SAVE: Duration = Duration::from_millis(500);
-
-async fn send_to_regions(shared: Arc<Shared>, stop: Stop) {
-    let stopped = async {
-        let _ = stop.ended.subscribe().wait_for(|ended| *ended).await;
-        let used = stop.drained_since.get().map(|since| clock::now() - *since);
-        (stop.drain_timeout).saturating_sub(used.unwrap_or_default() + LAST_SAVE)
-    };
-    let regions = || shared.config.load().regions.clone();
-    (Arc::clone(&shared.live.outbox).run(&shared.invalidations, regions, stopped)).await;
-}
-
-/// Minimum poll interval for the configuration file.
-const POLL_MIN: Duration = Duration::from_millis(10);
-
-/// Delay until a member or a router on port 0 first compares its server list with other routers.
-const FIRST_COMPARISON: Duration = Duration::from_secs(30);
-
-async fn compare_lists(shared: Arc<Shared>) {
-    // Tests may set a short `--rollout-time`, so no pause is longer than a quarter of it.
-    let pause = |usual: Duration| usual.min(shared.server_lists.rollout / 4);
-    // Any other router announces itself at once, so that no router beside it accepts a resize unaware of it.
-    if !shared.settings.announces_at_once {
-        tokio::time::sleep(pause(FIRST_COMPARISON)).await;
-    }
-    loop {
-        shared.compare_lists().await;
-        // Jitter, so that routers do not always compare in the same order.
-        let share = rand::random_range(0.7..1.3);
-        tokio::time::sleep(pause(COMPARISON_TICK).mul_f64(share)).await;
-    }
-}
-
-async fn sample_rates(shared: Arc<Shared>) {
-    loop {
-        shared.next_beat(SAMPLE_EVERY).await;
-        Figures::read(&shared);
+        until_end.await;
     }
 }
 

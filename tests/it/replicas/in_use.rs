@@ -1,6 +1,11 @@
 //! A key that is in use is in use on all its replicas, so full servers evict none of them.
 
-use tests::{client::Client, eventually, fault::Fault, process::Program};
+use tests::{
+    client::Client,
+    eventually,
+    fault::Fault,
+    process::{Process, Program},
+};
 
 use super::{
     pool::{Layout, Plan, Pool, Server, TIMEOUT},
@@ -56,8 +61,11 @@ fn await_read(server: &Server, keys: &[String]) {
 
 /// Stores groups of sessions and passes them to `visit`, until all replicas of one group have been read. The router needs a
 /// moment to see that the servers are full.
-fn protected_sessions(pool: &Pool, mut visit: impl FnMut(&mut Client, &str)) -> Vec<String> {
-    let mut client = pool.client(0);
+fn protected_sessions(
+    pool: &Pool,
+    mut client: Client,
+    mut visit: impl FnMut(&mut Client, &str),
+) -> Vec<String> {
     let mut groups = Vec::new();
     eventually(TIMEOUT, "all replicas of a group of sessions are read", || {
         let sessions = store_sessions(&mut client, groups.len());
@@ -77,10 +85,32 @@ fn one_hit_on_a_full_pool_reaches_all_replicas() {
     let check = |program| {
         let pool = pair(program);
         crawl(&pool, "page");
-        protected_sessions(&pool, |client, key| drop(client.get(key)));
+        protected_sessions(&pool, pool.client(0), |client, key| drop(client.get(key)));
     };
     check(Program::CacheNode);
     with_memcached(check);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_router_without_an_admin_address_protects_the_replicas_too() {
+    let pool = pair(Program::CacheNode);
+    crawl(&pool, "page");
+    let servers = Vec::from_iter(pool.servers.iter().map(Server::listed)).join(",");
+    let args = [
+        "-l",
+        "127.0.0.1",
+        "-p",
+        "0",
+        "--sharded",
+        &servers,
+        "--copies",
+        "2",
+    ];
+    let router = Process::try_start(Program::Router, &args).unwrap();
+    protected_sessions(&pool, Client::connect(router.addr()), |client, key| {
+        drop(client.get(key))
+    });
 }
 
 #[test]
@@ -89,7 +119,7 @@ fn a_hit_on_a_full_pool_repairs_an_evicted_replica() {
     let pool = pair(Program::CacheNode);
     crawl(&pool, "page");
     let mut second = pool.servers[1].client();
-    protected_sessions(&pool, |client, key| {
+    protected_sessions(&pool, pool.client(0), |client, key| {
         second.ask(&format!("delete {key}"));
         client.get(key);
     });

@@ -118,7 +118,7 @@ impl Server {
         self.link.as_ref().map_or(self.process.addr(), FaultProxy::addr)
     }
 
-    fn listed(&self) -> String {
+    pub(super) fn listed(&self) -> String {
         let zone = self.zone.map(|zone| format!("@{zone}")).unwrap_or_default();
         format!("{}={}{zone}", self.name, self.address())
     }

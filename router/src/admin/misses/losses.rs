@@ -41,7 +41,7 @@ pub(in crate::admin) fn restart_line(server: &Server, change: Change) -> (Tone, 
             Tone::Plain,
             "server_restarted",
             RESTARTED_WITH_ITEMS,
-            "it stays warm",
+            "it stays warm, unless these items are outdated",
         ),
         Change::Flushed => (Tone::Warn, "server_emptied", WAS_EMPTIED, EMPTIED),
     };

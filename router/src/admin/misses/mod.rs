@@ -14,7 +14,7 @@ mod losses;
 pub(super) mod past;
 pub(super) mod places;
 mod planned;
-pub(super) mod poll;
+mod poll;
 mod prices;
 pub(super) mod report;
 mod schedule;
@@ -35,6 +35,7 @@ use service::history::{History, MarkId, Tone};
 
 use self::servers::{Plan, Servers, Visit, now};
 use crate::admin::event_line::EventLine;
+use crate::control::observer::{Figures, Line, period_seconds};
 use crate::counters::misses::{Miss, MissLog};
 use crate::route::tree::Config;
 use crate::shared::Shared;
@@ -152,17 +153,6 @@ impl<'e> Explainer<'e> {
         }
     }
 
-    /// The seconds between two rounds. A large cluster has more, which limits the visits per second.
-    pub(super) fn period_seconds(config: &Config) -> u64 {
-        config.servers().count().div_ceil(servers::AT_ONCE).max(1) as u64
-    }
-
-    /// How many routers are known to use the servers, with this one.
-    pub(super) fn routers(&self) -> usize {
-        let listed = (self.shared.cluster.as_ref()).map_or(0, |cluster| cluster.view.lock().routers.len());
-        listed.max(self.shared.server_lists.other_routers() + 1)
-    }
-
     /// Takes the misses for the next round.
     pub(super) fn take(&mut self) -> Taken {
         let registry = &self.shared.registry;
@@ -209,12 +199,12 @@ impl<'e> Explainer<'e> {
         });
         self.watched_at = taken.at;
         self.count_failures(taken.counts.failures);
-        let routers = self.routers();
+        let routers = shared.routers();
         let has_peers = routers > 1;
         let is_active = taken.counts != self.counts || !taken.misses.is_empty() || has_peers;
         let is_busy = self.is_busy();
         let is_due = self.schedule.visits(Outlook {
-            seconds: Self::period_seconds(config),
+            seconds: period_seconds(config),
             misses: taken.counts.misses.saturating_sub(self.counts.misses),
             routers: routers as u64,
             is_active,
@@ -559,8 +549,8 @@ impl<'e> Explainer<'e> {
 
 /// Asks a server that has restarted whether it has kept its items.
 pub(super) async fn restarted(shared: &Shared, server: &Server) -> io::Result<Change> {
-    let mut line = super::visit::Line::open(server, &shared.settings.tls, server.server_timeout).await?;
-    Ok(witness::restarted(&poll::Figures::of(&line.read().await?)))
+    let mut line = Line::open(server, &shared.settings.tls, server.server_timeout).await?;
+    Ok(witness::restarted(&Figures::of(&line.read().await?)))
 }
 
 /// The hashes of the keys that each server was asked for without success.

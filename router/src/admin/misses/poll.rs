@@ -1,81 +1,14 @@
-//! What the reasons of misses need from one server: its statistics, and from a `cache-node` what its sample of keys knows.
+//! What the reasons of misses need from a `cache-node`: what its sample of keys knows.
 
 use std::fmt::Write as _;
 use std::io;
 
 use miss_reason::{Finding, KeyHash, Note, Tick};
-use servers::Process;
 
-use crate::admin::visit::{Line, Reading};
+use crate::control::observer::Line;
 
 /// The most hashes in one question. Its line then stays below the 2,048 bytes that servers take.
 const HASHES_PER_LINE: usize = 100;
-
-/// The part of a server's `stats` that the page uses.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::admin) struct Figures {
-    pub process: Process,
-    /// The level of the sample of keys, if the server has one.
-    pub sample_level: Option<u32>,
-    /// Whether that sample has outlasted the server's restart.
-    pub is_sample_restored: bool,
-    pub gets: u64,
-    pub misses: u64,
-    pub stores: u64,
-    pub deletes: u64,
-    /// The `flush_all` commands that it has accepted.
-    pub flushes: u64,
-    pub evictions: u64,
-    /// After how long without use a `cache-node` evicts items that were in use, if it does.
-    pub idle_eviction_seconds: Option<u64>,
-    /// Whether the server answers `stats first_hits`.
-    pub lists_first_hits: bool,
-    /// Whether it has stages that no router has ended in time.
-    pub has_overdue_stages: bool,
-    /// Grows whenever the server comes across an expired item.
-    pub expirations: u64,
-    pub items: u64,
-    pub item_bytes: u64,
-    pub used_bytes: u64,
-    /// 0 for a proxy.
-    pub limit_bytes: u64,
-}
-
-impl Figures {
-    pub(super) fn of(reading: &Reading) -> Self {
-        let stats = &reading.stats;
-        let mut expirations = stats.expired_gets.saturating_add(stats.reclaimed);
-        // With extstore, the crawler's counters include evicted items.
-        if !stats.is_memcached_with_disk() {
-            expirations = expirations
-                .saturating_add(stats.expired_unfetched)
-                .saturating_add(stats.crawler_reclaimed);
-        }
-        Self {
-            process: stats.process.clone(),
-            sample_level: stats.sample_level,
-            is_sample_restored: stats.is_sample_restored,
-            gets: stats.gets,
-            misses: stats.misses,
-            stores: stats.stores,
-            deletes: stats.delete_hits,
-            flushes: stats.flushes,
-            evictions: stats.evictions.total().unwrap_or(0),
-            idle_eviction_seconds: stats.idle_eviction_seconds,
-            lists_first_hits: stats.lists_first_hits,
-            has_overdue_stages: stats.overdue_stages > 0,
-            expirations,
-            items: stats.items.unwrap_or(0),
-            item_bytes: stats.item_bytes.unwrap_or(0),
-            used_bytes: reading.used_bytes().unwrap_or(0),
-            limit_bytes: stats.limit_bytes,
-        }
-    }
-
-    pub(in crate::admin) fn uptime_seconds(&self) -> u64 {
-        self.process.uptime_seconds.unwrap_or(0)
-    }
-}
 
 /// How far a router has read the sample of a node, on the node's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

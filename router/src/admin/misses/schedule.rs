@@ -1,15 +1,9 @@
-//! Decides in which rounds a router visits its servers. This module does no I/O.
+//! Decides in which rounds the dashboard visits the servers. This module does no I/O.
 //!
-//! The more routers share the servers, the longer each one pauses. News ends the pause, so events stay prompt.
+//! It pauses as long as the observer would. News ends the pause, so events stay prompt.
 
-/// The pauses that a router chooses from. Each divides a step of the charts, so that all steps get as many visits.
-const PAUSES_SECONDS: [u64; 3] = [1, 2, 5];
-/// The pause of an idle router, and of one in a large fleet.
-const PAUSE_MAX_SECONDS: u64 = 10;
-/// A visit asks for statistics, findings and notes.
-const REQUESTS_PER_VISIT: u64 = 3;
-/// How many such requests a second a server should get from all routers.
-const REQUESTS_PER_SECOND: u64 = 10;
+use crate::control::observer::pause_seconds;
+
 /// The misses of a round are news if they exceed twice their recent peak by this many.
 const JUMP_MIN: u64 = 10;
 /// In each round, the peak falls by this part.
@@ -37,15 +31,7 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Whether this round visits the servers.
     pub(super) fn visits(&mut self, outlook: Outlook) -> bool {
-        let is_enough = |seconds: &u64| outlook.routers * REQUESTS_PER_VISIT <= seconds * REQUESTS_PER_SECOND;
-        let pause = if outlook.is_active {
-            PAUSES_SECONDS
-                .into_iter()
-                .find(is_enough)
-                .unwrap_or(PAUSE_MAX_SECONDS)
-        } else {
-            PAUSE_MAX_SECONDS
-        };
+        let pause = pause_seconds(outlook.routers, outlook.is_active);
         let has_jumped = outlook.misses >= 2 * self.peak_misses + JUMP_MIN;
         self.peak_misses = (self.peak_misses - self.peak_misses.div_ceil(PEAK_FALL_PART)).max(outlook.misses);
         let goes_on = (self.paused_seconds.map(|paused| paused + outlook.seconds))

@@ -10,30 +10,21 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use miss_reason::{Finding, KeyHash, Note, PLACES, Sample, State, Tick};
 use servers::clock;
-use servers::health::ServerState;
 use servers::server::{Address, Server};
 use tokio::time::timeout;
 
-use super::poll::{self, Bookmark, Figures};
+use super::poll::{self, Bookmark};
 use super::witness::{Change, Own, Sighting, Signs, Witness};
 use crate::admin::forecast;
-use crate::admin::visit::Line;
+use crate::control::observer::{ASK_AGAIN_SECONDS, AT_ONCE, Figures, Line, TIMEOUT, time_limit};
 use crate::counters::ConnectionCounters;
 use crate::shared::Shared;
 use crate::wire::reply::Kind;
 
-/// The most servers that are visited at the same time.
-pub(super) const AT_ONCE: usize = 64;
-/// Timeout for a visit. A server that is marked down gets less time, because the round waits for it.
-const TIMEOUT: Duration = Duration::from_secs(2);
-const DOWN_TIMEOUT: Duration = Duration::from_millis(250);
-/// Seconds before a server that does not support `stats` is asked again.
-const ASK_AGAIN_SECONDS: u32 = 600;
 /// How many notes per second the router reads from all nodes. It can save up for a whole sample.
 const NOTES_PER_SECOND: i64 = 4000;
 /// A note of this router is kept only if it is certainly younger than a node's, whose clock has whole seconds.
@@ -196,22 +187,20 @@ impl Known {
         }
         // The visit counts as failed until its last step has succeeded.
         self.is_late = true;
-        let time_limit = match plan.shared.registry.state(&server.name) {
-            ServerState::SoftTko | ServerState::HardTko => DOWN_TIMEOUT,
-            _ => TIMEOUT,
-        };
         // The server's figures include at least the writes that it has answered by now, and at most those that were sent
         // when the figures arrive.
         let connections = plan.shared.registry.connections_to(&server.name);
         let own_least = own(&connections, |_connection| 0);
-        let answer = timeout(time_limit, self.figures(server, plan.shared))
-            .await
-            .ok()?;
+        let answer = timeout(
+            time_limit(server, plan.shared),
+            Figures::read(self.line.take(), server, plan.shared),
+        )
+        .await
+        .ok()?;
         let (mut line, figures) = match answer {
-            Ok((line, figures)) if figures.limit_bytes > 0 => (line, figures),
+            Ok(answer) => answer,
             Err(error) if error.kind() != io::ErrorKind::Unsupported => return None,
-            // The server refuses `stats` or reports no memory limit, so it is probably another router.
-            _ => {
+            Err(_is_proxy) => {
                 self.skip_until = now().plus(ASK_AGAIN_SECONDS);
                 self.is_late = false;
                 return None;
@@ -255,18 +244,6 @@ impl Known {
         Some(visit)
     }
 
-    /// Reads the statistics. The connection of the last round may have ended with its server's process.
-    async fn figures(&mut self, server: &Server, shared: &Shared) -> io::Result<(Line, Figures)> {
-        if let Some(mut line) = self.line.take()
-            && let Ok(reading) = line.read().await
-        {
-            return Ok((line, Figures::of(&reading)));
-        }
-        let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
-        let reading = line.read().await?;
-        Ok((line, Figures::of(&reading)))
-    }
-
     /// Adds the findings and the forecast to `visit`, and copies the new notes.
     async fn ask_more(
         &mut self,
@@ -294,7 +271,7 @@ impl Known {
         if plan.wants_forecast || is_first_visit {
             // This answer stays if the request fails.
             visit.forecast = Some(forecast::Answer::Unknown);
-            visit.forecast = Some(line.forecast(&visit.figures.process).await?);
+            visit.forecast = Some(forecast::ask(line, &visit.figures.process).await?);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use miss_reason::Tick;
 
-use super::poll::Figures;
+use crate::control::observer::Figures;
 
 /// The stores or deletes per second that the routers' own items can cause.
 const OWN_ITEMS_PER_SECOND: u64 = 3;

@@ -29,7 +29,7 @@ use super::peers::{ask_all, others, unlisted};
 use super::reads::{ByPool, Reads};
 use super::recorder::Recorder;
 use super::request_logs::{is_modelled, replicas};
-use super::visit::Line;
+use crate::control::observer::Line;
 use crate::route::pool::checked::PoolView;
 use crate::shared::Shared;
 
@@ -50,7 +50,7 @@ impl Visited {
         let visit = async {
             let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
             let stats = line.read().await?.stats;
-            let answer = line.forecast(&stats.process).await?;
+            let answer = forecast::ask(&mut line, &stats.process).await?;
             Ok::<_, io::Error>(Self { stats, answer })
         };
         match timeout(TIMEOUT, visit).await {

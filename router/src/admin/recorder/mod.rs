@@ -1,6 +1,5 @@
 //! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
-mod fullness;
 mod needed;
 mod reports;
 pub(super) mod traffic;
@@ -29,12 +28,12 @@ use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
 use super::request_logs::Logs;
 use super::{forecast, overload};
+use crate::control::observer::{Observer, period_seconds};
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
 use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
-use fullness::Fullness;
 use needed::{Needed, Traffic};
 use reports::Reports;
 use traffic::{Reading, Readings};
@@ -115,7 +114,7 @@ pub(super) fn machine(shared: &Shared) -> Option<String> {
 
 impl Recorder {
     /// Loads the history from the state directory, and records until the runtime stops.
-    pub(crate) fn start(shared: &Arc<Shared>) -> Arc<Self> {
+    pub(crate) fn start(shared: &Arc<Shared>, observer: &Arc<Observer>) -> Arc<Self> {
         let directory = state_directory(shared);
         let loaded = directory.as_deref().map(history::load).transpose();
         let loaded = loaded.unwrap_or_else(|error| {
@@ -154,7 +153,12 @@ impl Recorder {
         // After a quick restart, the history is not due for up to ten seconds. The reads of that time must count too.
         recorder.outlook.take_reading(shared);
         tokio::spawn(record(SavedAtEnd(Arc::clone(&recorder), Arc::clone(shared))));
-        tokio::spawn(watch(Arc::clone(&recorder), Arc::clone(shared), past));
+        tokio::spawn(watch(
+            Arc::clone(&recorder),
+            Arc::clone(shared),
+            Arc::clone(observer),
+            past,
+        ));
         recorder
     }
 
@@ -446,11 +450,10 @@ fn counted_at_pool(counted: &[&ConnectionCounters]) -> Counted {
 }
 
 /// Runs a round each second: marks events, asks the servers and explains the misses.
-async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
+async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, observer: Arc<Observer>, past: Past) {
     let mut explainer = Explainer::new(&shared, &recorder.history, &recorder.explained, past);
     let mut watcher = Watcher::start(&shared);
     let mut forecast_at = clock::unix().as_secs() + MEMORY_SECONDS;
-    let mut fullness = Fullness::default();
     loop {
         let taken = explainer.take();
         let (config, events, warm) = watcher.poll(&shared).await;
@@ -466,33 +469,20 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, past: Past) {
         let asked_at = clock::now();
         if let Some(visits) = explainer.round(taken, news).await {
             recorder.record_visits(&config, &visits, now);
-            fullness.observe(visits.iter().map(|(address, visit)| (address, &visit.figures)));
-            plan_keep_alives(&shared, &config, &fullness);
-            if visits.values().any(|visit| visit.figures.has_overdue_stages) {
-                shared.live.staging.note_overdue();
-            }
+            observer.share(
+                &config,
+                visits.iter().map(|(address, visit)| (address, &visit.figures)),
+            );
             *recorder.reports.lock() = Some(Reports::of(&config, &visits, asked_at));
         }
         if wants_forecast {
-            forecast_at = now + FORECAST_SECONDS * if explainer.routers() > FEW_ROUTERS { 2 } else { 1 };
+            forecast_at = now + FORECAST_SECONDS * if shared.routers() > FEW_ROUTERS { 2 } else { 1 };
             recorder.size_pools(&shared, now);
         }
-        let period = Duration::from_secs(Explainer::period_seconds(&config));
+        let period = Duration::from_secs(period_seconds(&config));
         drop(config);
         shared.next_beat(period).await;
     }
-}
-
-/// Tells the workers which pools are full.
-fn plan_keep_alives(shared: &Shared, config: &Config, fullness: &Fullness) {
-    shared.live.full_pools.update(|pool| {
-        let view = config.pool(pool)?;
-        let mut plan = fullness.plan(view.pool.servers.iter().map(|server| &server.address))?;
-        // A server lists the keys of all its clients. The router must know the owners of each from the key alone.
-        plan.has_lists &=
-            config.is_alone(view) && config.is_plain(view) && shared.settings.own_keys.are_all();
-        Some(plan)
-    });
 }
 
 impl Recorder {

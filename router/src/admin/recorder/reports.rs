@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use servers::server::Address;
 use service::exposition::Exposition;
 
-use crate::admin::misses::Explainer;
 use crate::admin::misses::servers::Visit;
+use crate::control::observer::period_seconds;
 use crate::metrics::{self, Reported};
 use crate::route::tree::Config;
 
@@ -56,9 +56,7 @@ impl Reports {
         });
         Self {
             asked_at,
-            current_for: Duration::from_secs(
-                CURRENT_SECONDS + CURRENT_ROUNDS * Explainer::period_seconds(config),
-            ),
+            current_for: Duration::from_secs(CURRENT_SECONDS + CURRENT_ROUNDS * period_seconds(config)),
             servers: servers.collect(),
         }
     }

@@ -1,5 +1,5 @@
-//! Which pools with replicas are full, so that their gets need [keep-alives](super::keep_alive). The task that reads the
-//! servers' statistics writes this, and the workers read it.
+//! Which pools with replicas are full, so that their gets need [keep-alives](super::keep_alive). The observer
+//! writes this, and the workers read it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

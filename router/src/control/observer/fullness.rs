@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use servers::server::Address;
 
-use crate::admin::misses::poll::Figures;
+use super::figures::Figures;
 use crate::route::pool::replicas::full_pools::Plan;
 
 /// A server evicts before its items take all of its limit, because the index and free room count too.

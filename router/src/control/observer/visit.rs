@@ -1,24 +1,21 @@
-//! A visit to one server. The health checks, the preview of a change, the forecast and the reasons of misses all read its
+//! A visit to one server. The observer, the health checks, the preview of a change, the forecast and the reasons of misses all read its
 //! statistics here, so their figures mean the same. Each asks anew, because an earlier answer would hide a failure.
 
-use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
+use servers::ServerStats;
 use servers::figures::{bytes_in_slabs, discount_refused_flushes};
 use servers::plain::{Connection, connection};
 use servers::server::Server;
 use servers::tls::Tls;
-use servers::{Process, ServerStats};
-
-use super::forecast::Answer;
 
 /// The most lines in one reply to `stats`.
 const LINES_MAX: usize = 10_000;
 
 /// A server's statistics, corrected where memcached's do not mean what their names suggest.
 #[derive(Debug, Default)]
-pub(super) struct Reading {
+pub(crate) struct Reading {
     /// `flushes` is 0 if the server has refused them all.
     pub stats: ServerStats,
     /// The memory that holds items. It leaves out the values on the disk of a memcached with extstore.
@@ -27,20 +24,20 @@ pub(super) struct Reading {
 
 impl Reading {
     /// The memory that counts against the server's limit, as the dashboard of a `cache-node` shows it.
-    pub(super) fn used_bytes(&self) -> Option<u64> {
+    pub(crate) fn used_bytes(&self) -> Option<u64> {
         self.stats.allocated_bytes.max(self.item_bytes_in_memory)
     }
 }
 
 /// The connection of a visit. It may stay open for the next one.
-pub(super) struct Line {
+pub(crate) struct Line {
     connection: Connection,
     /// Whether the server is known to have accepted a `flush_all`. That holds for as long as its process runs.
     has_flushed: bool,
 }
 
 impl Line {
-    pub(super) async fn open(server: &Server, tls: &Tls, timeout: Duration) -> io::Result<Self> {
+    pub(crate) async fn open(server: &Server, tls: &Tls, timeout: Duration) -> io::Result<Self> {
         Ok(Self {
             connection: connection(server, tls, timeout).await?,
             has_flushed: false,
@@ -48,12 +45,12 @@ impl Line {
     }
 
     /// Sends one or more `stats` commands. Call [`Self::reply`] for each.
-    pub(super) async fn ask(&mut self, commands: &[u8]) -> io::Result<()> {
+    pub(crate) async fn ask(&mut self, commands: &[u8]) -> io::Result<()> {
         self.connection.ask_for_lines(commands).await
     }
 
     /// Passes each name and value of one reply to `each`. Fails with `Unsupported` if the server refuses the command.
-    pub(super) async fn reply(&mut self, mut each: impl FnMut(&str, &str)) -> io::Result<()> {
+    pub(crate) async fn reply(&mut self, mut each: impl FnMut(&str, &str)) -> io::Result<()> {
         for _ in 0..LINES_MAX {
             let line = match self.connection.buffered_line() {
                 Some(line) => line,
@@ -73,7 +70,7 @@ impl Line {
     }
 
     /// Reads the general statistics.
-    pub(super) async fn read(&mut self) -> io::Result<Reading> {
+    pub(crate) async fn read(&mut self) -> io::Result<Reading> {
         let mut stats = ServerStats::default();
         self.ask(b"stats\r\n").await?;
         self.reply(|name, value| stats.read_line(name, value)).await?;
@@ -89,21 +86,5 @@ impl Line {
             stats,
             item_bytes_in_memory,
         })
-    }
-
-    /// Asks a `cache-node` what more or less memory would change. `process` comes from [`Self::read`].
-    pub(super) async fn forecast(&mut self, process: &Process) -> io::Result<Answer> {
-        if process.contents_id.is_none() {
-            return Ok(Answer::Unknown);
-        }
-        let mut lines = HashMap::new();
-        self.ask(b"stats forecast\r\n").await?;
-        let add = |name: &str, value: &str| drop(lines.insert(name.to_owned(), value.to_owned()));
-        match self.reply(add).await {
-            Ok(()) => Ok(Answer::read(&lines)),
-            // Early releases of `cache-node` lack the command.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Answer::Unknown),
-            Err(error) => Err(error),
-        }
     }
 }
