@@ -16,7 +16,7 @@ use service::admin::{Token, TokenError};
 
 use crate::clients::{Client, Clients, ConnectionMemory, ParkedBuffers, Peer};
 use crate::clock::Clock;
-use crate::config::{Additions, Config, Gossip};
+use crate::config::{Config, Gossip};
 use crate::counters::{Counters, Totals};
 use crate::directories::{self, FolderError, Identity, Moment, Opened};
 use crate::discovery::Discovery;
@@ -39,7 +39,6 @@ use crate::watch::Watchers;
 /// The state of a cache node, shared by all its threads.
 pub(crate) struct Node {
     pub(crate) config: Config,
-    pub(crate) additions: Additions,
     pub(crate) store: Store,
     /// The flash tier, which takes items evicted from memory.
     pub(crate) flash: Option<Arc<Drives>>,
@@ -278,7 +277,6 @@ impl Node {
             draining: AtomicBool::new(false),
             declines_stages: AtomicBool::new(false),
             baseline: Mutex::default(),
-            additions: Additions::default(),
             config,
         };
         if let Some(drives) = &node.flash {

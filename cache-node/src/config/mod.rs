@@ -15,10 +15,9 @@ use std::time::Duration;
 
 use crate::ttl::{Jitter, JitterMode};
 
-pub(crate) use flags::parse_with_additions;
+pub(crate) use flags::parse_over;
 pub use flags::{Detach, Invocation, parse_args};
 pub use flash::FlashFile;
-pub(crate) use settings::Additions;
 pub use settings::jitter_share;
 pub use tls::{ClientCerts, Listen, TlsConfig, TlsVersion, Transport};
 
@@ -50,6 +49,8 @@ pub struct Config {
     /// quarter of `-m`, between 64 and 512 MiB; from 8 GiB on a sixteenth. The command line lowers it to what
     /// fits into the memory limit of the container.
     pub connection_memory_bytes: u64,
+    /// Whether the operator has chosen `--connection-memory`.
+    pub has_connection_memory: bool,
     /// How the node announces itself to a cluster (`--gossip-seed`). Default none.
     pub gossip: Option<Gossip>,
     /// Directory where the items are saved at a clean shutdown and loaded at the next start (`--persist`, `-e`).
@@ -84,6 +85,8 @@ pub struct Config {
     pub drain_timeout: Duration,
     /// Random change of every positive relative TTL (`--ttl-jitter`, `--ttl-jitter-mode`). Default: up to 10 % shorter.
     pub ttl_jitter: Jitter,
+    /// Whether jitter also shortens expiries that are Unix times (`--ttl-jitter-absolute`). Default false.
+    pub jitters_unix_times: bool,
     /// The version that the `version` command returns (`--version-string`). Default `1.6.40`, because clients
     /// expect three numbers.
     pub version: String,
@@ -117,6 +120,10 @@ pub struct Config {
     pub lock_memory: bool,
     /// Whether core files may be of any size (`-r`). Default false.
     pub core_dumps: bool,
+    /// Whether the server is a part of `hearth serve`, so that all its clients are routers.
+    pub is_member: bool,
+    /// How many threads of the process may call the server without a socket. Default 0.
+    pub callers: usize,
 }
 
 /// How a node joins a cluster.
@@ -201,6 +208,7 @@ impl Default for Config {
             admin: None,
             memory_limit_bytes: 64 << 20,
             item_size_max_bytes: 1 << 20,
+            has_connection_memory: false,
             connection_memory_bytes: 64 << 20,
             gossip: None,
             persist: None,
@@ -216,6 +224,7 @@ impl Default for Config {
             backlog: 1024,
             idle_timeout: None,
             drain_timeout: Duration::from_secs(5),
+            jitters_unix_times: false,
             ttl_jitter: Jitter {
                 permille: 100,
                 mode: JitterMode::Early,
@@ -235,6 +244,8 @@ impl Default for Config {
             crawler_enabled: true,
             lock_memory: false,
             core_dumps: false,
+            is_member: false,
+            callers: 0,
         }
     }
 }

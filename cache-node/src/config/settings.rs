@@ -332,19 +332,6 @@ fn whole_number(text: &str) -> Result<i64, String> {
         })
 }
 
-/// The settings that only the command line can make. A new field of [`Config`] would break its users' code.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Additions {
-    /// Whether jitter also shortens expiries that are Unix times (`--ttl-jitter-absolute`).
-    pub(crate) jitters_unix_times: bool,
-    /// Whether the server is a part of `hearth serve`, so that all its clients are routers.
-    pub(crate) is_member: bool,
-    /// Whether the operator has chosen `--connection-memory`.
-    pub(crate) has_connection_memory: bool,
-    /// How many threads of the process may call the server through a link.
-    pub(crate) callers: usize,
-}
-
 impl Settings {
     /// Validates the settings and builds the node's configuration. An error names the first invalid setting.
     pub(super) fn check(mut self) -> Result<Config, ConfigError> {
@@ -363,6 +350,8 @@ impl Settings {
             crawler_enabled: self.crawler.unwrap_or(true),
             lock_memory: self.lock_memory.unwrap_or(false),
             core_dumps: self.core_dumps.unwrap_or(false),
+            jitters_unix_times: self.ttl_jitter_absolute.unwrap_or(false),
+            has_connection_memory: self.connection_memory.is_some(),
             ..Config::default()
         };
         self.check_protocol(&mut config)?;

@@ -11,7 +11,7 @@ use tracing::warn;
 pub use crate::admin::Reports;
 pub use crate::config::member::{MutualTls, ServerSettings};
 pub use crate::config::settings::{item_size, memory_limit};
-use crate::config::{Additions, Config, Detach, Invocation, container, parse_with_additions};
+use crate::config::{Config, Detach, Invocation, container, parse_over};
 pub use crate::net::Link;
 use crate::net::{self, StartError};
 use crate::store::{Item, Seconds, Store};
@@ -37,7 +37,6 @@ pub fn is_first_hit(item: &Item<'_>) -> bool {
 #[derive(Debug)]
 pub struct Line {
     pub config: Config,
-    additions: Additions,
     ignored: Vec<String>,
 }
 
@@ -65,10 +64,8 @@ pub enum SavedItems {
 impl Line {
     /// `args` are the words of `--server-args`. Options that act on the whole process are refused.
     pub fn new(settings: &ServerSettings, args: &[OsString]) -> Result<Self, String> {
-        let mut additions = Additions::default();
         let args = std::iter::once("cache-node".into()).chain(args.iter().cloned());
-        let invocation =
-            parse_with_additions(args, Some(settings), &mut additions).map_err(|error| error.to_string())?;
+        let invocation = parse_over(Some(settings), args).map_err(|error| error.to_string())?;
         let Invocation::Run {
             config,
             detach,
@@ -89,10 +86,9 @@ impl Line {
                 "{option} would act on the whole process: leave it to the service manager"
             )),
             None => Ok(Self {
-                config: *config,
-                additions: Additions {
+                config: Config {
                     is_member: true,
-                    ..additions
+                    ..*config
                 },
                 ignored,
             }),
@@ -107,7 +103,7 @@ impl Line {
             mapped::map_large_allocations();
         }
         if let Some(limit) = limit
-            && !self.additions.has_connection_memory
+            && !config.has_connection_memory
         {
             let share = container::members_connection_bytes(limit, config.memory_limit_bytes, config.threads);
             let share = share.max(2 * config.item_size_max_bytes);
@@ -125,7 +121,7 @@ impl Line {
 
     /// Lets so many threads [connect](Started::connect) without a socket.
     pub const fn allow_callers(&mut self, threads: usize) {
-        self.additions.callers = threads;
+        self.config.callers = threads;
     }
 
     /// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
@@ -136,7 +132,7 @@ impl Line {
                 "these memcached options have no effect in Hearth"
             );
         }
-        let mut bound = net::bind(self.config, self.additions, || Ok(()))?;
+        let mut bound = net::bind(self.config, || Ok(()))?;
         let node = Arc::clone(&bound.node);
         if saved == SavedItems::Flush {
             let now = node.store.seconds(node.now());

@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use crate::config::{Additions, Detach, Invocation, parse_with_additions};
 pub use crate::config::{Config, ConfigError, Listen, UnixSocket};
+use crate::config::{Detach, Invocation, parse_args};
 pub use crate::directories::FolderError;
 use crate::log;
 pub use crate::net::StartError;
@@ -87,7 +87,7 @@ impl Drop for Handle {
 
 /// Starts a node. Clients can connect when this returns.
 pub fn start(config: Config) -> Result<Handle, StartError> {
-    let bound = net::bind(config, Additions::default(), || Ok(()))?;
+    let bound = net::bind(config, || Ok(()))?;
     let addresses = bound.addresses.clone();
     let admin_address = bound.admin_address;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -117,8 +117,7 @@ const NOT_SAVED: u8 = 1;
 
 /// Runs the `cache-node` program and returns its exit code. `args` starts with the program name.
 pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let mut additions = Additions::default();
-    let (config, detach, ignored) = match parse_with_additions(args, None, &mut additions) {
+    let (config, detach, ignored) = match parse_args(args) {
         Ok(Invocation::Run {
             detach: Detach::Asked,
             ..
@@ -163,7 +162,7 @@ pub fn process_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             Err(error) => refuse(&error),
         };
     }
-    let node = match run(config, additions, detach) {
+    let node = match run(config, detach) {
         Ok(node) => node,
         Err(error) => return refuse(&error),
     };
@@ -188,7 +187,7 @@ fn refuse(error: &dyn std::error::Error) -> ExitCode {
     ExitCode::from(BAD_CONFIG)
 }
 
-fn run(mut config: Config, additions: Additions, detach: Detach) -> Result<Arc<Node>, StartError> {
+fn run(mut config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
     config.admin = config.admin.or_else(|| default_admin::address(&config));
     let user = config.user.clone();
     let pid_path = config.pid_file.clone();
@@ -198,7 +197,7 @@ fn run(mut config: Config, additions: Additions, detach: Detach) -> Result<Arc<N
         resources::allow_core_dumps();
     }
     let mut _pid_file = None;
-    let bound = net::bind(config, additions, || {
+    let bound = net::bind(config, || {
         _pid_file = pid_path.map(PidFile::write).transpose()?;
         if lock_memory {
             resources::allow_locked_memory();

@@ -245,7 +245,7 @@ impl Context<'_> {
             return self.expires(exptime);
         }
         let draw = self.rng.next_u32();
-        let moved = match exptime.0 > Exptime::RELATIVE_MAX && self.node.additions.jitters_unix_times {
+        let moved = match exptime.0 > Exptime::RELATIVE_MAX && self.node.config.jitters_unix_times {
             true => jitter.advance(exptime, self.now, draw),
             false => jitter.apply(exptime, draw),
         };

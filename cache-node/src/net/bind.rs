@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use super::{Bound, BoundListener, StartError};
 use crate::clock::Clock;
-use crate::config::{Additions, Config, Listen, OTHER_FILES, UnixSocket};
+use crate::config::{Config, Listen, OTHER_FILES, UnixSocket};
 use crate::node::{Listener, Node, Secrets};
 use crate::stats::tcp_name;
 use crate::store::Store;
@@ -22,7 +22,6 @@ use crate::store::Store;
 /// that may need root, and before the `--persist` directory is opened.
 pub(crate) fn bind(
     mut config: Config,
-    additions: Additions,
     give_up_root: impl FnOnce() -> Result<(), StartError>,
 ) -> Result<Bound, StartError> {
     raise_file_limit(&mut config, 1);
@@ -55,9 +54,8 @@ pub(crate) fn bind(
     })?;
     let mut node = Node::new(config, secrets, clock)?;
     node.listeners = listeners;
-    node.additions = additions;
-    node.add_callers(additions.callers);
-    if additions.is_member {
+    node.add_callers(node.config.callers);
+    if node.config.is_member {
         node.reuse.begin_with_all_keys();
     }
     let node = Arc::new(node);

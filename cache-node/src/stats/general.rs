@@ -90,7 +90,7 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     if node.miss_reasons.is_restored() {
         lines.line("hearth_sample_restored", 1);
     }
-    if node.additions.is_member {
+    if node.config.is_member {
         lines.line("hearth_member", 1);
     }
     // Routers send selections only to a node that reports these.

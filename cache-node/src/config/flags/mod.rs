@@ -9,7 +9,7 @@ use clap::{ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches, Parse
 use service::mistake::mistake;
 
 use super::member::ServerSettings;
-use super::settings::{Additions, Settings, heading};
+use super::settings::{Settings, heading};
 use super::{Config, ConfigError};
 use file::File;
 use foreign::{MemcachedNames, PathOption};
@@ -50,15 +50,13 @@ pub enum Detach {
 
 /// Parses the command line, which starts with the program name, and the configuration file if one is named.
 pub fn parse_args(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
-    parse_with_additions(args, None, &mut Additions::default())
+    parse_over(None, args)
 }
 
-/// Like [`parse_args`], and also writes the settings that [`Config`] lacks to `additions`. The server of a `member`
-/// also has the settings of `hearth serve`.
-pub(crate) fn parse_with_additions(
-    args: impl IntoIterator<Item = OsString>,
+/// Like [`parse_args`]. The server of a `member` also has the settings of `hearth serve`.
+pub(crate) fn parse_over(
     member: Option<&ServerSettings>,
-    additions: &mut Additions,
+    args: impl IntoIterator<Item = OsString>,
 ) -> Result<Invocation, ConfigError> {
     let args = service::arguments::normalize(Flags::command(), args);
     let read = command().try_get_matches_from(&args);
@@ -101,8 +99,6 @@ pub(crate) fn parse_with_additions(
             .map_or(PathOption::Persist, |_path| PathOption::on(&args));
         settings.persist = Some(foreign::beside_memory_file(path, option, &mut ignored));
     }
-    additions.jitters_unix_times = settings.ttl_jitter_absolute.unwrap_or(false);
-    additions.has_connection_memory = settings.connection_memory.is_some();
     let config = settings.check();
     let config = Box::new(config.map_err(|error| match &file {
         Some(file) => file.locate(error, &given),

@@ -222,7 +222,7 @@ fn a_unix_time_is_shortened_only_on_request_and_never_in_a_copy() {
                 .iter()
                 .eq(&[1_000])
         );
-        talk.node.additions.jitters_unix_times = true;
+        talk.node.config.jitters_unix_times = true;
         for seconds in [1_000, 10_000_000] {
             for set in sets {
                 let left = left_until_unix_time(&mut talk, set, seconds);

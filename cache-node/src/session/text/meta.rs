@@ -47,7 +47,7 @@ pub(super) fn get(cx: &Context<'_>, request: &asked::Get<'_>, out: &mut BytesMut
         store.take_over_use(store.lookup(lease.key), turns, idle_seconds, cx.at);
     }
     // A recording would take the routers' own reads for hits of clients.
-    let has_replicas = || cx.node.additions.is_member || cx.node.first_hits.was_asked();
+    let has_replicas = || cx.node.config.is_member || cx.node.first_hits.was_asked();
     if cx.node.is_observed() && !(has_replicas() && lease.is_routers_own()) {
         report(cx, lease.key, || Action::Get, &outcome);
     }
