@@ -36,10 +36,6 @@ pub mod reading;
 pub mod link;
 pub mod status;
 
-pub use link::lined::{LinedReport, run_link};
-pub use own::moving::{TableFile, close};
-pub use own::served::by_term::{StoreOfTerm, routes_by_term};
-pub use peer::of_term::peer_of_term;
 pub use term::{LINE, Origin, Term, line_of};
 
 #[cfg(test)]

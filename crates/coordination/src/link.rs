@@ -12,7 +12,7 @@ use tokio::time::{sleep, sleep_until};
 use super::reading::{News, Reading, SMALL_MAX};
 use super::records::{ROOT, Unreadable, View, servers_of_others};
 use super::store::{Record, SESSION_TTL, SessionId, Store, StoreError, Swap, Swapped};
-use lined::LinedReport;
+use crate::term::Term;
 
 /// How often the session is renewed.
 const RENEWAL: Duration = Duration::from_secs(2);
@@ -57,34 +57,8 @@ pub struct Report {
     /// `Some` if a write to the store has finished since the last report, and true if it certainly succeeded.
     /// `view` was read after that write.
     pub wrote: Option<bool>,
-}
-
-pub(crate) mod lined {
-    use super::{Link, Report, Request, mpsc, watch};
-    use crate::term::Term;
-
-    /// A report, and the line to which the records of its view belong.
-    #[derive(Debug)]
-    pub struct LinedReport {
-        pub report: Report,
-        pub line: Option<Term>,
-    }
-
-    impl From<LinedReport> for Report {
-        fn from(lined: LinedReport) -> Self {
-            lined.report
-        }
-    }
-
-    /// Like [`Link::run`], with the line of each report.
-    pub async fn run_link(
-        link: Link,
-        requests: mpsc::UnboundedReceiver<Request>,
-        reads_all: watch::Receiver<bool>,
-        reports: mpsc::Sender<LinedReport>,
-    ) {
-        link.run_for(requests, reads_all, reports).await;
-    }
+    /// The line to which the records of `view` belong.
+    pub line: Option<Term>,
 }
 
 pub struct Link {
@@ -120,24 +94,10 @@ impl Link {
 
     /// Runs until either channel closes. While `reads_all` is set, a router of a large cluster reads every record.
     pub async fn run(
-        self,
-        requests: mpsc::UnboundedReceiver<Request>,
-        reads_all: watch::Receiver<bool>,
-        reports: mpsc::Sender<Report>,
-    ) {
-        self.run_for(requests, reads_all, reports).await;
-    }
-
-    fn lined<R: From<LinedReport>>(&self, report: Report) -> R {
-        let line = self.reading.line();
-        LinedReport { report, line }.into()
-    }
-
-    async fn run_for<R: From<LinedReport>>(
         mut self,
         mut requests: mpsc::UnboundedReceiver<Request>,
         reads_all: watch::Receiver<bool>,
-        reports: mpsc::Sender<R>,
+        reports: mpsc::Sender<Report>,
     ) {
         let mut failed = None;
         loop {
@@ -167,7 +127,12 @@ impl Link {
             let session = self.session.map(|(id, renewed)| (id, renewed + SESSION_TTL));
             let wrote = self.wrote.take();
             if reports
-                .send(self.lined(Report { session, view, wrote }))
+                .send(Report {
+                    session,
+                    view,
+                    wrote,
+                    line: self.reading.line(),
+                })
                 .await
                 .is_err()
             {
@@ -245,7 +210,7 @@ impl Link {
     }
 
     /// Renews the session and reports that, until it fails. Then it stays pending.
-    async fn keep_session<R: From<LinedReport>>(&mut self, reports: &mpsc::Sender<R>) -> Infallible {
+    async fn keep_session(&mut self, reports: &mpsc::Sender<Report>) -> Infallible {
         while let Some((session, renewed)) = self.session {
             sleep_until((renewed + RENEWAL + RENEWAL_LATE).into()).await;
             let sent = clock::now();
@@ -258,19 +223,20 @@ impl Link {
                 session: Some((session, sent + SESSION_TTL)),
                 view: Ok(self.reading.view()),
                 wrote: None,
+                line: self.reading.line(),
             };
-            if reports.send(self.lined(report)).await.is_err() {
+            if reports.send(report).await.is_err() {
                 break;
             }
         }
         std::future::pending().await
     }
 
-    async fn write<R: From<LinedReport>>(
+    async fn write(
         &mut self,
         swap: Swap,
         free: &[String],
-        reports: &mpsc::Sender<R>,
+        reports: &mpsc::Sender<Report>,
     ) -> Result<(), LinkError> {
         self.wrote = Some(false);
         let store = Arc::clone(&self.store);

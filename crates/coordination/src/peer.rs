@@ -28,22 +28,15 @@ struct Client {
     term: Option<String>,
 }
 
-pub(crate) mod of_term {
-    use super::{Arc, Client, Peer, Servers, Token, Watches};
-
-    pub fn peer_of_term(address: String, token: Option<Token>, term: Option<String>) -> Peer {
+impl Peer {
+    /// A client for the store of the router with the admin address `address`. `token` authorises changes. `term`
+    /// is the digest of the term that the caller follows.
+    pub fn new(address: String, token: Option<Token>, term: Option<String>) -> Self {
         let servers = Servers::new(vec![address], None);
-        Peer {
+        Self {
             client: Arc::new(Client { servers, token, term }),
             watches: Watches::default(),
         }
-    }
-}
-
-impl Peer {
-    /// A client for the store of the router with the admin address `address`. `token` authorises changes.
-    pub fn new(address: String, token: Option<Token>) -> Self {
-        of_term::peer_of_term(address, token, None)
     }
 }
 

@@ -202,7 +202,7 @@ async fn another_routers_store_passes() {
         routes,
         service::admin::Access::default(),
     ));
-    let peer = Peer::new(address.to_string(), None);
+    let peer = Peer::new(address.to_string(), None, None);
     check(&peer, &peer).await;
     server.abort();
     let _ = server.await;

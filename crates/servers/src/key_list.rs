@@ -235,37 +235,31 @@ impl<C: BorrowMut<Connection>> KeyList<C> {
     }
 }
 
-pub(crate) mod probe {
-    use client::Version;
+/// Before this release, memcached holds a lock that other requests need while the reader of `metadump hash` is slow.
+const LISTS_HASH_TABLE: Version = Version(1, 6, 19);
 
-    use super::{Connection, InspectError, KeyList};
-
-    /// Before this release, memcached holds a lock that other requests need while the reader of `metadump hash` is slow.
-    const LISTS_HASH_TABLE: Version = Version(1, 6, 19);
-
-    /// Requests the list of all keys in memcached's hash table. Unlike the list of its queues, it leaves out no item.
-    /// Returns `None` if the server does not offer it.
-    pub async fn exact_key_list(
-        connection: &mut Connection,
-    ) -> Result<Option<KeyList<&mut Connection>>, InspectError> {
-        if connection
-            .version()
-            .await?
-            .is_none_or(|version| version < LISTS_HASH_TABLE)
-        {
-            return Ok(None);
-        }
-        match KeyList::request(connection, b"lru_crawler metadump hash\r\n", false).await {
-            Err(InspectError::Refused(_)) => Ok(None),
-            list => list.map(Some),
-        }
+/// Requests the list of all keys in memcached's hash table. Unlike the list of its queues, it leaves out no item.
+/// Returns `None` if the server does not offer it.
+pub async fn exact_key_list(
+    connection: &mut Connection,
+) -> Result<Option<KeyList<&mut Connection>>, InspectError> {
+    if connection
+        .version()
+        .await?
+        .is_none_or(|version| version < LISTS_HASH_TABLE)
+    {
+        return Ok(None);
     }
-
-    /// Whether a server refuses to list its keys. It is asked for the last slab class, which has few items or none.
-    pub async fn refuses_key_lists(connection: Connection) -> bool {
-        let list = KeyList::request(connection, b"lru_crawler metadump 63\r\n", false).await;
-        matches!(list, Err(InspectError::Refused(_)))
+    match KeyList::request(connection, b"lru_crawler metadump hash\r\n", false).await {
+        Err(InspectError::Refused(_)) => Ok(None),
+        list => list.map(Some),
     }
+}
+
+/// Whether a server refuses to list its keys. It is asked for the last slab class, which has few items or none.
+pub async fn refuses_key_lists(connection: Connection) -> bool {
+    let list = KeyList::request(connection, b"lru_crawler metadump 63\r\n", false).await;
+    matches!(list, Err(InspectError::Refused(_)))
 }
 
 fn incomplete(line: &[u8]) -> io::Error {

@@ -56,7 +56,6 @@ pub mod key_list;
 pub mod proxy;
 
 pub use beat::next_beat;
-pub use key_list::probe::{exact_key_list, refuses_key_lists};
 pub use process::{Process, START_ERROR_SECONDS, is_same_start};
 pub use reply_times::ReplyTimes;
 pub use stats::{Evictions, ServerStats};

@@ -9,9 +9,10 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
+use servers::key_list::refuses_key_lists;
 use servers::plain::connection;
 use servers::server::{Address, Server};
-use servers::{ServerStats, clock, proxy, refuses_key_lists};
+use servers::{ServerStats, clock, proxy};
 use service::look_up_in_thread;
 use tokio::time::timeout;
 

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use control::role::{self, Claim, Heard, Holdings, Newest, Obstacle};
+use coordination::Origin;
 use coordination::own::table::Table;
 use coordination::store::Store as _;
-use coordination::{Origin, close};
 use futures_util::future::join_all;
 use servers::clock;
 use tracing::{info, warn};
@@ -75,7 +75,7 @@ impl Role {
         };
         warn!(coordinator, term, "this router is no longer the coordinator");
         self.state.lock().leads_since_unix_ms = None;
-        let table = close(&own).await;
+        let table = own.close().await;
         let held = &mut self.state.lock().held;
         held.snapshot = table.read(&self.setup.prefix);
         held.read_in = before.map(|claim| claim.term);
@@ -185,7 +185,7 @@ impl Role {
             "a copy of this router's state directory has taken the coordinator's role: this router keeps it"
         );
         self.seat.send_replace(Seat::Pending);
-        self.lead(presumed.resumed(&me, false), close(&own).await, written)
+        self.lead(presumed.resumed(&me, false), own.close().await, written)
             .await;
     }
 
@@ -237,7 +237,7 @@ impl Role {
         let seat = self.seat();
         if let Seat::Here(own, _) = seat {
             self.seat.send_replace(Seat::Pending);
-            close(&own).await;
+            own.close().await;
         }
         let is_news = {
             let mut state = self.state.lock();

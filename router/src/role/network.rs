@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use axum::http::StatusCode;
 use control::role::{Claim, Holdings};
 use coordination::http::{Answer, Question, Servers};
-use coordination::peer_of_term;
+use coordination::peer::Peer;
 use coordination::store::{Store, StoreError};
 use serde_json::json;
 use service::admin::Token;
@@ -49,7 +49,7 @@ async fn send(address: &str, question: Question<'_>) -> Result<Answer, String> {
 #[async_trait]
 impl Network for Http {
     fn store(&self, address: &str, term: Option<String>) -> Arc<dyn Store> {
-        Arc::new(peer_of_term(address.to_owned(), self.0.clone(), term))
+        Arc::new(Peer::new(address.to_owned(), self.0.clone(), term))
     }
 
     async fn ask(&self, address: &str, hint: Option<String>) -> Result<String, Unanswered> {

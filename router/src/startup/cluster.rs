@@ -8,7 +8,6 @@ use coordination::http::Secured;
 use coordination::kubernetes::Kubernetes;
 use coordination::kubernetes::api::{Api, own_namespace};
 use coordination::own::served;
-use coordination::routes_by_term;
 use coordination::store::Store;
 use discovery::members::Gossip;
 use discovery::{Resolver, Sources};
@@ -88,7 +87,7 @@ pub(super) fn coordinator(
             let served = moving
                 .role
                 .clone()
-                .map(|role| routes_by_term(Arc::new(move |term| role.served(term))));
+                .map(|role| served::routes_by_term(Arc::new(move |term| role.served(term))));
             Ok((moving, served.unwrap_or_default()))
         }
     }

@@ -5,6 +5,7 @@ mod file;
 pub mod served;
 pub mod table;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,6 +116,13 @@ impl Own {
         });
         job.await.map(|()| answer)
     }
+
+    /// Waits for the change in progress, refuses all further ones, and returns the final table.
+    pub async fn close(&self) -> Table {
+        let _locked = self.file.lock().await;
+        self.saved.is_closed.store(true, Ordering::Relaxed);
+        self.saved.table.lock().clone()
+    }
 }
 
 #[async_trait]
@@ -160,52 +168,38 @@ impl Store for Own {
     }
 }
 
-/// What a router needs to take the table from another router, and to give it up.
-pub(crate) mod moving {
-    use std::io;
+/// The place of the table, which a router can take from another one and give up. Without a directory, it is only in memory.
+#[derive(Debug)]
+pub struct TableFile(Option<File>);
 
-    use super::{Disk, File, Ordering, Own, Path, Table};
+impl TableFile {
+    pub fn new(disk: &Disk, directory: Option<&Path>) -> Self {
+        Self(directory.map(|directory| File::in_directory(disk, directory)))
+    }
 
-    /// The place of the table. Without a directory, it is only in memory.
-    #[derive(Debug)]
-    pub struct TableFile(Option<File>);
+    /// `None` if the file is missing or corrupt.
+    pub fn read(&self) -> Option<Table> {
+        self.0.as_ref()?.read()
+    }
 
-    impl TableFile {
-        pub fn new(disk: &Disk, directory: Option<&Path>) -> Self {
-            Self(directory.map(|directory| File::in_directory(disk, directory)))
-        }
+    pub async fn save(&self, table: Table) -> io::Result<()> {
+        let Some(file) = self.0.clone() else {
+            return Ok(());
+        };
+        let disk = file.disk().clone();
+        disk.run(move |files| file.write(files, &table)).await
+    }
 
-        /// `None` if the file is missing or corrupt.
-        pub fn read(&self) -> Option<Table> {
-            self.0.as_ref()?.read()
-        }
-
-        pub async fn save(&self, table: Table) -> io::Result<()> {
-            let Some(file) = self.0.clone() else {
-                return Ok(());
-            };
+    /// A file that cannot be removed stays unused, because the router remembers whose table it has.
+    pub async fn remove(&self) {
+        if let Some(file) = self.0.clone() {
             let disk = file.disk().clone();
-            disk.run(move |files| file.write(files, &table)).await
-        }
-
-        /// A file that cannot be removed stays unused, because the router remembers whose table it has.
-        pub async fn remove(&self) {
-            if let Some(file) = self.0.clone() {
-                let disk = file.disk().clone();
-                disk.run(move |files| drop(files.remove(file.path()))).await;
-            }
-        }
-
-        /// A store that begins with `table`, and saves each change here.
-        pub fn serve(&self, table: Table) -> Own {
-            Own::with(table, self.0.clone())
+            disk.run(move |files| drop(files.remove(file.path()))).await;
         }
     }
 
-    /// Waits for the change in progress, refuses all further ones, and returns the final table.
-    pub async fn close(store: &Own) -> Table {
-        let _locked = store.file.lock().await;
-        store.saved.is_closed.store(true, Ordering::Relaxed);
-        store.saved.table.lock().clone()
+    /// A store that begins with `table`, and saves each change here.
+    pub fn serve(&self, table: Table) -> Own {
+        Own::with(table, self.0.clone())
     }
 }

@@ -45,36 +45,29 @@ type Answer<T> = Result<Json<T>, StoreError>;
 
 /// The store's HTTP routes. They rely on the admin port's access control.
 pub fn routes(store: Arc<dyn Store>) -> Router {
-    by_term::routes_by_term(Arc::new(move |_| Arc::clone(&store)))
+    routes_by_term(Arc::new(move |_| Arc::clone(&store)))
 }
 
-pub(crate) mod by_term {
-    use super::{Arc, Router, Store, get, open_session, post, read, renew, swap, watch};
+/// Returns the store for a router that follows the term with this digest. One that follows none names none.
+pub type StoreOfTerm = Arc<dyn Fn(Option<String>) -> Arc<dyn Store> + Send + Sync>;
 
-    /// Returns the store for a router that follows the term with this digest. One that follows none names none.
-    pub type StoreOfTerm = Arc<dyn Fn(Option<String>) -> Arc<dyn Store> + Send + Sync>;
-
-    pub fn routes_by_term(stores: StoreOfTerm) -> Router {
-        Router::new()
-            .route("/store", get(read))
-            .route("/store/swap", post(swap))
-            .route("/store/watch", get(watch))
-            .route("/store/session", post(open_session))
-            .route("/store/session/renew", post(renew))
-            .with_state(stores)
-    }
+pub fn routes_by_term(stores: StoreOfTerm) -> Router {
+    Router::new()
+        .route("/store", get(read))
+        .route("/store/swap", post(swap))
+        .route("/store/watch", get(watch))
+        .route("/store/session", post(open_session))
+        .route("/store/session/renew", post(renew))
+        .with_state(stores)
 }
 
 /// The store that a request asks for with its parameter `term`.
 struct Asked(Arc<dyn Store>);
 
-impl FromRequestParts<by_term::StoreOfTerm> for Asked {
+impl FromRequestParts<StoreOfTerm> for Asked {
     type Rejection = std::convert::Infallible;
 
-    async fn from_request_parts(
-        request: &mut Parts,
-        stores: &by_term::StoreOfTerm,
-    ) -> Result<Self, Self::Rejection> {
+    async fn from_request_parts(request: &mut Parts, stores: &StoreOfTerm) -> Result<Self, Self::Rejection> {
         let mut parameters = request.uri.query().unwrap_or_default().split('&');
         let term = parameters.find_map(|parameter| parameter.strip_prefix("term="));
         Ok(Self(stores(term.map(str::to_owned))))

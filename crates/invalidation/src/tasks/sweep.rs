@@ -7,13 +7,13 @@ use std::time::Duration;
 use client::{ReplyKind, Version};
 use cluster::selection::Selection;
 use protocol::{FlushAll, Request};
-use servers::key_list::{InspectError, KeyList, listed_key};
+use servers::key_list::{InspectError, KeyList, exact_key_list, listed_key};
 use servers::limited::{Lack, learn};
 use servers::own_window::OwnWindow;
 use servers::plain::Connection;
 use servers::selection::{Forgotten, forget};
 use servers::server::Server;
-use servers::{ServerStats, clock, exact_key_list, wait_for_maintainer, wait_for_unsent_replies};
+use servers::{ServerStats, clock, wait_for_maintainer, wait_for_unsent_replies};
 use tokio::time::sleep;
 use tracing::warn;
 

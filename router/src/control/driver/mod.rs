@@ -48,7 +48,6 @@ use control::serving::Event;
 use control::{Action, Decision};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
-use coordination::{LinedReport, run_link};
 use servers::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
@@ -88,7 +87,7 @@ impl Driver {
         let link = Link::new(Arc::clone(&store), settings.prefix.clone(), settings.id.clone());
         let entries = link.entries();
         let ledger = Arc::clone(&self.shared.invalidations);
-        let link = host::spawn(run_link(link, requested, reads, reporter));
+        let link = host::spawn(link.run(requested, reads, reporter));
         let mut names = self.shared.names.changes();
         let mut peers = self.shared.invalidations.peers();
         let cluster = self.shared.cluster.clone().unwrap_or_default();
@@ -139,7 +138,7 @@ impl Driver {
                 while reports
                     .recv()
                     .await
-                    .is_some_and(|lined: LinedReport| lined.report.wrote.is_none())
+                    .is_some_and(|report: Report| report.wrote.is_none())
                 {}
             };
             let _ = timeout(LEAVE_MAX, ends).await;
@@ -275,8 +274,13 @@ impl Driver {
         true
     }
 
-    fn learn(&mut self, LinedReport { report, line }: LinedReport) {
-        let Report { session, view, wrote } = report;
+    fn learn(&mut self, report: Report) {
+        let Report {
+            session,
+            view,
+            wrote,
+            line,
+        } = report;
         let made = match wrote {
             Some(true) => self.written.take(),
             Some(false) => {
