@@ -5,7 +5,7 @@ use service::counter::Counter;
 /// A write is staged, or takes the leader path for one of these reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WritePath {
-    /// The router has no coordinator, or another router may not know stages.
+    /// The router has read no records of a coordinator, or they list a router of 0.5.0 or older.
     Routers,
     Staged,
     /// The replicas of a key do not follow from the key alone.

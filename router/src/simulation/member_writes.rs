@@ -391,3 +391,27 @@ fn cas_works_at_any_member_with_32_bits_of_the_unique() {
         }
     });
 }
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn keys_with_healthy_replicas_stay_staged_while_a_member_is_down() {
+    // The first member is the coordinator.
+    for victim in [0, 2] {
+        for end in [End::Orderly, End::Kill, End::PowerFailure] {
+            among_members(None, async move |site| {
+                ask_all(&site, 1, "set KEY 0 0 1~0~").await;
+                site.stop(victim, end).await;
+                // These times lie before and after the end of its session, a takeover, and the removal of its record.
+                for (round, seconds) in [3, 5, 12, 60].into_iter().enumerate() {
+                    sleep(seconds * SECOND).await;
+                    let before = site.world.stages.counts.get().prepared;
+                    let counters = ask_all(&site, 1, "incr KEY 1~").await;
+                    assert_eq!(counters, vec![(round + 1).to_string(); KEYS]);
+                    // A third of the keys has no replica there, and each of their writes is prepared twice.
+                    let staged = (site.world.stages.counts.get().prepared - before) / 2;
+                    assert!(staged >= KEYS as u64 / 6, "{victim} {end:?} {round}: {staged}");
+                }
+            });
+        }
+    }
+}

@@ -1,7 +1,6 @@
 //! Decides which pools may stage their writes, and starts the recovery of abandoned stages.
-//!
-//! A router of an earlier release takes a stage for a missing item, so it could grant a lock twice. Nothing is therefore
-//! staged while one runs or may start.
+
+use coordination::records::Router;
 
 use super::state::Driver;
 use crate::counters::write_paths::WritePath;
@@ -15,14 +14,14 @@ impl Driver {
         let mut recoverable = Vec::new();
         staging.update(|pool| {
             // A server lists its abandoned stages by key, so the owners of each must follow from the key alone.
-            let is_plain = |view: &&PoolView| {
+            let is_plain = |view: &PoolView| {
                 config.is_alone(view) && config.is_plain(view) && self.shared.settings.own_keys.are_all()
             };
-            let Some(view) = config.pool(pool).filter(is_plain) else {
+            if !config.pool(pool).is_some_and(is_plain) {
                 return WritePath::Layout;
-            };
+            }
             recoverable.push(pool.to_owned());
-            if self.all_routers_know_stages(view) {
+            if self.all_routers_know_stages() {
                 WritePath::Staged
             } else {
                 WritePath::Routers
@@ -33,18 +32,13 @@ impl Driver {
         }
     }
 
-    /// A router that has stopped may return with an earlier release, and would serve before the others know that.
-    fn all_routers_know_stages(&self, pool: &PoolView) -> bool {
-        let view = &self.view;
-        // A member that has stopped in good order has no record, but its server stays in the pool.
-        let lacks_member =
-            self.shared.settings.member.is_some() && view.routers().count() < pool.pool.servers.len();
-        self.deployment.has_coordinator
-            && self.serving.is_reachable()
-            && !self.seen.is_joining()
-            && view
-                .routers()
-                .all(|router| !router.is_too_old() && view.is_alive(router))
-            && !lacks_member
+    /// A router of 0.5.0 or older takes a stage for a missing item, so it could grant a lock twice. Only the coordinator's
+    /// records show that none runs. One that has lost its session may still serve, so it counts until it is removed.
+    ///
+    /// Routers that are down do not matter, nor does an outage of the coordinator: any router can finish a stage, and each
+    /// write checks its own replicas.
+    fn all_routers_know_stages(&self) -> bool {
+        let has_read_records = self.deployment.has_coordinator && self.view.revision > 0;
+        has_read_records && !self.view.routers().any(Router::is_too_old)
     }
 }
