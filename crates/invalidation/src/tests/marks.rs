@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::open_with;
-use crate::notices::statement::Statement;
+use crate::notices::statement::{Notice, Statement};
 use crate::tasks::at_coordinator::Announcer;
 use crate::tasks::cluster::Cluster;
 use crate::{Marks, Membership};
@@ -51,7 +51,7 @@ fn start_with(router: &str, mark: &str) -> (bool, bool) {
         let announced = store.read("notice/new").await.unwrap().records;
         let is_emptied = announced.iter().any(|record| {
             let statement: Statement = serde_json::from_str(&record.value).unwrap();
-            statement.notices.get("a:1").is_some_and(|notice| notice.whole)
+            statement.notices.get("a:1").is_some_and(Notice::is_of_all)
         });
         (is_emptied, !store.read(&key).await.unwrap().records.is_empty())
     })
