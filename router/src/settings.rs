@@ -67,7 +67,7 @@ pub(crate) struct Settings {
     /// The option names and values that `get __mcrouter__.options` returns.
     pub options: Vec<(String, String)>,
     /// Set if the router is a part of `hearth serve`.
-    pub member: Option<tokio::sync::watch::Sender<control::role::Presence>>,
+    pub member: Option<tokio::sync::watch::Sender<decisions::role::Presence>>,
     pub own_server: Option<Arc<dyn OwnServer>>,
     /// Whether the router is a member that does not serve in a minority.
     pub needs_half: bool,

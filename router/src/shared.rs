@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use admin_api::checks::Unready;
 use arc_swap::ArcSwap;
 use cluster::transition::{Phase, ResizeRecord};
-use control::membership::Reach;
 use coordination::records::{Causes, Delay};
 use coordination::status::Cluster;
+use decisions::membership::Reach;
 use discovery::Resolver;
 use invalidation::{Ledger, PendingStatus};
 use login::Users;
@@ -211,7 +211,7 @@ pub(crate) struct Uncleaned {
 pub(crate) struct Shared {
     pub settings: Arc<Settings>,
     /// This router's name and addresses, and its part in a cluster.
-    pub control_settings: ::control::Settings,
+    pub control_settings: ::decisions::Settings,
     /// The routing state that is kept across configuration reloads.
     pub live: LiveState,
     pub registry: Arc<Registry>,

@@ -33,11 +33,14 @@ fn workspace() -> PathBuf {
 fn crates() -> impl Iterator<Item = PathBuf> {
     let programs =
         ["protocol", "cache-node", "router", "loadtest", "hearth"].map(|name| workspace().join(name));
-    let shared = fs::read_dir(workspace().join("crates")).expect("the shared crates");
-    let shared = shared.map(|entry| entry.expect("an entry").path());
+    let libraries = ["crates", "cache-node", "router"]
+        .into_iter()
+        .flat_map(|parent| fs::read_dir(workspace().join(parent)).expect("a directory of crates"))
+        .map(|entry| entry.expect("an entry").path())
+        .filter(|directory| directory.join("Cargo.toml").exists());
     programs
         .into_iter()
-        .chain(shared)
+        .chain(libraries)
         .map(|directory| directory.join("src"))
 }
 

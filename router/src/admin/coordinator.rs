@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use control::role::Claim;
+use decisions::role::Claim;
 use serde::Deserialize;
 
 use super::body::Posted;

@@ -185,7 +185,7 @@ fn notes(admin: &Admin, latest: &Latest, pool: &str) -> Vec<String> {
         Some(entries) => Some(format!(
             "pool {pool} finds its servers at {}. A removed server returns after {} s if it is still listed there",
             entries.join(", "),
-            control::LEAVE_MAX.as_secs()
+            decisions::LEAVE_MAX.as_secs()
         )),
         None if shared.cluster.is_some() => None,
         None if shared.invalidations.are_durable() => Some(

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use control::role::Presence;
+use decisions::role::Presence;
 use servers::stream::Stream;
 use tokio::sync::watch;
 

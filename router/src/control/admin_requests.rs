@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cluster::transition::Phase;
-use control::{Job, Observed, Offer};
+use decisions::{Job, Observed, Offer};
 
 use super::command::Answer;
 use super::job_table::has_failed;
@@ -114,8 +114,8 @@ impl AdminRequests {
 #[cfg(test)]
 mod tests {
     use cluster::transition::{ResizeRecord, Server};
-    use control::{Cleaning, Items, Outcome};
     use coordination::records::{DesiredState, PoolRecord};
+    use decisions::{Cleaning, Items, Outcome};
     use tokio::sync::oneshot;
 
     use super::*;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use cluster::transition::Phase;
-use control::Deployment;
 use coordination::records::PoolRecord;
+use decisions::Deployment;
 use servers::server::{Address, Server, unpinned};
 
 use super::error::ChangeError;

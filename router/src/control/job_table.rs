@@ -1,13 +1,13 @@
 //! Knows which background jobs run, and how far their copying has come. This module does no I/O and reads no clock.
 //!
-//! The crate `control` names all jobs that should run. A job that it no longer names is aborted. A job that copies is
+//! The crate `decisions` names all jobs that should run. A job that it no longer names is aborted. A job that copies is
 //! only asked to stop, because it must remove its placeholders from the servers. It counts as running until it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use control::{Job, Observed, Outcome};
+use decisions::{Job, Observed, Outcome};
 
 use super::copy_keys::Copying;
 use super::copy_limit::CopyLimit;
@@ -155,7 +155,7 @@ impl<Task> JobTable<Task> {
 
 #[cfg(test)]
 mod tests {
-    use control::Targets;
+    use decisions::Targets;
 
     use super::*;
 

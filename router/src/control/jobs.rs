@@ -1,4 +1,4 @@
-//! Probes, watches and cleans servers. Each function makes one attempt, and the crate `control` decides about the next.
+//! Probes, watches and cleans servers. Each function makes one attempt, and the crate `decisions` decides about the next.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use control::Outcome;
 use coordination::contents::Run;
+use decisions::Outcome;
 use invalidation::{Origin, Pace, Rings, SweepOrder, Swept};
 use servers::figures::stats_without_refused_flushes;
 use servers::key_list::{InspectError, KeyList, listed_key, open};

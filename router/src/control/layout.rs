@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::transition::Server;
 use cluster::{Spread, Weight};
-use control::{Deployment, Pool};
 pub(super) use coordination::records::REPLICATED;
 pub(super) use coordination::records::{ALL_SERVERS, SCATTERED, special_kind};
 use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
+use decisions::{Deployment, Pool};
 use invalidation::ReplicatedPool;
 use serde_json::Value;
 

@@ -1,13 +1,13 @@
 //! The only place where the configuration and the servers of a running router change.
 //!
-//! The crate `control` decides each step from the records. This module observes, and carries the steps out. A router
-//! without a coordinator keeps its records in a store of its own, and differs as [`control::Deployment`] says.
+//! The crate `decisions` decides each step from the records. This module observes, and carries the steps out. A router
+//! without a coordinator keeps its records in a store of its own, and differs as [`decisions::Deployment`] says.
 //!
 //! ```text
 //! file, admin API ─▶ handle ─▶ command ┐             ┌─▶ store of records (coordination::link)
 //! discovery, ejection ─────────────────┴─▶ driver ───┼─▶ jobs: probe, clean, copy_keys
 //!                                            ▲       └─▶ follow: builder ─▶ saved ─▶ workers
-//!                                    control::decide
+//!                                    decisions::decide
 //! ```
 
 mod command;

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use control::{Cleaning, Items};
+use decisions::{Cleaning, Items};
 
 use super::clean_ups::{PendingCleanUps, Shares, StaleKeys};
 

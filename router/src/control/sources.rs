@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use control::LEAVE_MAX;
+use decisions::LEAVE_MAX;
 use discovery::membership_damping::Standing;
 use servers::health::ServerState;
 

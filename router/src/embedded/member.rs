@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-pub use control::role::Security;
+pub use decisions::role::Security;
 pub use servers::stream::Stream;
 
 pub use crate::args::{ClientPort, OwnServer, RouterSettings};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_api::member::{Founded, Problem, Stage};
-use control::membership::Refusal;
+use decisions::membership::Refusal;
 use servers::clock;
 use tracing::info;
 
@@ -56,7 +56,8 @@ impl Membership {
             own.stage = Stage::Joined;
         }
         match survey.check_founding(&own) {
-            Err(Refusal::Problems(_)) if force == Force::Yes && !control::membership::is_unproven(&own) => {}
+            Err(Refusal::Problems(_)) if force == Force::Yes && !decisions::membership::is_unproven(&own) => {
+            }
             checked => checked?,
         }
         if let Some(role) = role {

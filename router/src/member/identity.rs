@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use admin_api::member::{Code, Member, Problem, Server, Stage};
-use control::membership::{Choice, Entry, Place, choose};
-use control::role::{Presence, Security};
+use decisions::membership::{Choice, Entry, Place, choose};
+use decisions::role::{Presence, Security};
 use host::disk::Disk;
 use service::admin::Token;
 use tokio::sync::watch;
@@ -164,7 +164,7 @@ impl Identity {
         Ok(identity)
     }
 
-    fn survey(&self) -> impl Future<Output = control::membership::Survey> + use<> {
+    fn survey(&self) -> impl Future<Output = decisions::membership::Survey> + use<> {
         let surveyor = self.surveyor.clone();
         let own = self.own();
         let join = self.wishes.join.clone();

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use admin_api::member::Member;
 use cluster::transition::ResizeRecord;
-use control::membership::{Entry, Survey};
-use control::role::Presence;
+use decisions::membership::{Entry, Survey};
+use decisions::role::Presence;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -1,4 +1,4 @@
-//! The router as a member of `hearth serve`. [`control::membership`] has the decisions, and this module
+//! The router as a member of `hearth serve`. [`decisions::membership`] has the decisions, and this module
 //! collects their facts and carries them out.
 //!
 //! ```text

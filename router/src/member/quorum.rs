@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use admin_api::member::{Code, Problem};
 use cluster::transition::{ResizeRecord, addresses};
-use control::membership::{Quorum, Reach, has_half};
+use decisions::membership::{Quorum, Reach, has_half};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use invalidation::{Majority, READ_LEASE};

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use control::membership::Place;
-use control::role::Security;
+use decisions::membership::Place;
+use decisions::role::Security;
 use host::disk::{Files, Survives};
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use control::membership::{Survey, outlook};
-use control::role::{Report, Standing};
+use decisions::membership::{Survey, outlook};
+use decisions::role::{Report, Standing};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use servers::clock;

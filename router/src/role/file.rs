@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use control::role::Claim;
+use decisions::role::Claim;
 use host::disk::{Disk, Files, Survives};
 use serde::{Deserialize, Serialize};
 use tracing::warn;

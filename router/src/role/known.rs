@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::role::ADDRESSES_MAX;
+use decisions::role::ADDRESSES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// How long an address is kept after its router has stopped or was lost, in seconds.

@@ -1,4 +1,4 @@
-//! The coordinator as a role that moves between routers. [`control::role`] has the rules, and this module
+//! The coordinator as a role that moves between routers. [`decisions::role`] has the rules, and this module
 //! carries them out.
 //!
 //! The rest of the router sees one store of records, wherever that is served:

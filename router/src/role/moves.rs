@@ -3,10 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use control::role::{self, Claim, Heard, Holdings, Newest, Obstacle};
 use coordination::Origin;
 use coordination::own::table::Table;
 use coordination::store::Store as _;
+use decisions::role::{self, Claim, Heard, Holdings, Newest, Obstacle};
 use futures_util::future::join_all;
 use servers::clock;
 use tracing::{info, warn};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::http::StatusCode;
-use control::role::{Claim, Holdings};
 use coordination::http::{Answer, Question, Servers};
 use coordination::peer::Peer;
 use coordination::store::{Store, StoreError};
+use decisions::role::{Claim, Holdings};
 use serde_json::json;
 use service::admin::Token;
 

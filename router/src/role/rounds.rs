@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_api::coordinator::{self as api, How};
-use control::role::{
+use decisions::role::{
     self, ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Promotion, Report, Standing, Step,
 };
 use futures_util::StreamExt as _;

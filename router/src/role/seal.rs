@@ -43,7 +43,7 @@ impl Seal {
 
 #[cfg(test)]
 mod tests {
-    use control::role::Post;
+    use decisions::role::Post;
 
     use super::{Seal, Token};
 

@@ -7,12 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use admin_api::coordinator as api;
-use control::Predecessors;
-use control::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing};
 use coordination::Term;
 use coordination::own::TableFile;
 use coordination::records::{PoolRecord, View, fingerprint};
 use coordination::store::{Revision, Store};
+use decisions::Predecessors;
+use decisions::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing};
 use host::disk::Disk;
 use invalidation::{Bulletin, Ledger};
 use parking_lot::Mutex;
@@ -376,7 +376,7 @@ impl Role {
         let mut state = self.state.lock();
         let (router, at) = state.deposed.as_ref()?;
         let since = clock::now().saturating_duration_since(*at);
-        control::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
+        decisions::deposed(router, since, view, out_of_touch).inspect(|_| state.deposed = None)
     }
 
     /// Whether this process has begun `line` without a witness, and no router has followed it.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use admin_api::member::{Member, Server};
 use async_trait::async_trait;
 use cache_node::simulated::Saved;
-use control::membership::Interfaces;
+use decisions::membership::Interfaces;
 use host::simulation::{Machine, connect};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -69,7 +69,7 @@ impl MemberStart {
             admin_port: coordinator::PORT,
             state: state.to_owned(),
             replicas: 2,
-            security: control::role::Security::default(),
+            security: decisions::role::Security::default(),
         };
         let disk = host::disk::Disk::start().map_err(|error| error.to_string())?;
         disk.files().create_folder(state).or_else(|error| {

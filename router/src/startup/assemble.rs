@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use cache_node::embedded::Handle;
-use control::Mode;
-use control::membership::Reach;
 use coordination::etcd::Etcd;
 use coordination::own::Own;
 use coordination::records::Addresses;
 use coordination::status::Cluster;
+use decisions::Mode;
+use decisions::membership::Reach;
 use discovery::Resolver;
 use host::disk::Disk;
 use invalidation::{Ledger, Membership};
@@ -96,7 +96,7 @@ impl Checked {
             store: coordinator,
             role,
         }: Coordination,
-        control_settings: control::Settings,
+        control_settings: decisions::Settings,
     ) -> Result<Assembled, StartError> {
         let saved = Saved::load(disk.files(), options.spool.as_deref());
         if let (None, Some(directory)) = (&role, &options.spool) {
@@ -172,13 +172,13 @@ pub(crate) fn control_settings(
     ledger: &Ledger,
     name: String,
     addresses: Addresses,
-) -> control::Settings {
+) -> decisions::Settings {
     // Without a state directory, the router gets a new ID at each start.
     let router = match ledger.router_id.as_str() {
         "" => format!("{:016x}-", host::random::u64()),
         kept => format!("{kept}-"),
     };
-    control::Settings {
+    decisions::Settings {
         mode: options
             .coordinator
             .as_ref()

@@ -55,7 +55,7 @@ pub(super) fn coordinator(
     (options, router): (&Options, &Settings),
     etcd: Option<Arc<Etcd>>,
     access: &Access,
-    identity: (&Arc<Ledger>, &control::Settings),
+    identity: (&Arc<Ledger>, &decisions::Settings),
 ) -> Result<(Coordination, axum::Router), StartError> {
     let fixed = |store: Arc<dyn Store>| Coordination {
         store: Some(store),
@@ -97,7 +97,7 @@ pub(super) fn coordinator(
 pub(crate) fn among_routers(
     (options, router): (&Options, &Settings),
     (token, network): (Option<Token>, Arc<dyn Network>),
-    (ledger, settings): (&Arc<Ledger>, &control::Settings),
+    (ledger, settings): (&Arc<Ledger>, &decisions::Settings),
 ) -> Result<Coordination, StartError> {
     let named = match &options.coordinator {
         Some(Coordinator::Router(listed)) => listed.split(',').map(str::to_owned).collect(),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use client::Version;
 use cluster::transition::CLAIM_TTL;
-use control::Outcome;
+use decisions::Outcome;
 use invalidation::is_routers_item;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use cluster::Spread;
 use cluster::transition::{Server, addresses};
-use control::Pool;
-use control::requests::{self, Refusal, Request, Requests};
 use coordination::records::{DesiredState, fingerprint};
+use decisions::Pool;
+use decisions::requests::{self, Refusal, Request, Requests};
 use servers::clock;
 use tracing::warn;
 
@@ -297,7 +297,7 @@ impl Driver {
         if change.is_members
             && self
                 .open_request(name)
-                .is_some_and(|request| request.from != control::MEMBER)
+                .is_some_and(|request| request.from != decisions::MEMBER)
         {
             return Ok((name.clone(), None));
         }
@@ -355,7 +355,7 @@ impl Driver {
             .filter(|pool| self.deployment.configuration_is_desired_state || !pool.is_discovered)
         {
             let cause = if change.is_members {
-                control::MEMBER
+                decisions::MEMBER
             } else {
                 "POST /topology"
             };
@@ -520,7 +520,7 @@ impl Driver {
             if !without.servers.is_empty() {
                 let desired = DesiredState {
                     leaving: leaving.clone(),
-                    ..self.desired_state_of(&pool, &without, control::LEAVE)
+                    ..self.desired_state_of(&pool, &without, decisions::LEAVE)
                 };
                 self.request(&pool, desired);
             }

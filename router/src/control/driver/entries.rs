@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::Action;
 use coordination::records::ENTRIES;
 use coordination::store::{Record, Swap};
+use decisions::Action;
 use servers::server::Address;
 
 use super::state::Driver;
@@ -68,7 +68,7 @@ impl Driver {
         self.builder.settings = self.entries.settings();
     }
 
-    /// Chooses between the `action` of the crate `control` and a write of the entries. Settings and machines come
+    /// Chooses between the `action` of the crate `decisions` and a write of the entries. Settings and machines come
     /// first, because a list must not be stored or followed without them.
     pub(super) fn with_entries(&mut self, action: Option<Action>) -> Option<Action> {
         let settings = &self.place.settings;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::transition::{Phase, ResizeRecord, addresses};
-use control::role::Stale;
-use control::{Job, Move, Offer, Pool};
 use coordination::records::{DesiredState, PoolRecord};
+use decisions::role::Stale;
+use decisions::{Job, Move, Offer, Pool};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
 use servers::clock;
@@ -614,7 +614,7 @@ impl Driver {
     }
 
     /// Compares the key placement of the router's own configuration with that of `used`, and records the
-    /// difference as a proposed change for the crate `control`.
+    /// difference as a proposed change for the crate `decisions`.
     pub(super) fn update_offer(&mut self, used: &Config) {
         let own = &self.own.layout;
         let deployment = self.deployment;

@@ -1,10 +1,10 @@
-//! Collects the state of the other routers for [`Serving`](control::serving::Serving), and applies its decision to
+//! Collects the state of the other routers for [`Serving`](decisions::serving::Serving), and applies its decision to
 //! the workers' gate.
 
 use std::time::Instant;
 
-use control::membership::Reach;
-use control::serving::{Event, Gate, Others};
+use decisions::membership::Reach;
+use decisions::serving::{Event, Gate, Others};
 use invalidation::{InForce, Peers};
 use servers::clock;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::transition::addresses;
-use control::{Decision, Job, Pool};
 use coordination::records::DesiredState;
+use decisions::{Decision, Job, Pool};
 use discovery::table::Query;
 use invalidation::Scope;
 use servers::health::ServerState;

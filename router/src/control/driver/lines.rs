@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use control::role::{ADDRESSES_MAX, Served, Stale, stale_keys};
 use coordination::Term;
+use decisions::role::{ADDRESSES_MAX, Served, Stale, stale_keys};
 use servers::clock;
 use tracing::{info, warn};
 

@@ -1,5 +1,5 @@
 //! The control loop: the only task that changes a running router's configuration and servers. After every
-//! event and once a second, it asks the crate `control` what to do. `ARCHITECTURE.md` follows one change through it.
+//! event and once a second, it asks the crate `decisions` what to do. `ARCHITECTURE.md` follows one change through it.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -44,10 +44,10 @@ mod start;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use control::serving::Event;
-use control::{Action, Decision};
 use coordination::link::{self, Link, Report, Request};
 use coordination::store::{SESSION_TTL, Swap};
+use decisions::serving::Event;
+use decisions::{Action, Decision};
 use servers::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
@@ -186,7 +186,7 @@ impl Driver {
             .collect();
         self.seen.has_twin = self.shared.twin.lock().is_some();
         let (mut decision, causes) =
-            control::decide(&self.place.settings, &view, &self.seen, &mut self.timers, now);
+            decisions::decide(&self.place.settings, &view, &self.seen, &mut self.timers, now);
         let may_act = self.serving.is_reachable()
             && self.written.is_none()
             && self.rests_until.is_none_or(|rest| rest <= now);

@@ -1,6 +1,6 @@
 //! What discovery says about pods that come and go: servers that are shutting down, and the other routers.
 
-use control::Expected;
+use decisions::Expected;
 use discovery::table::Query;
 
 use super::state::Driver;

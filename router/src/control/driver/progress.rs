@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::change::Unwritten;
 use cluster::transition::{Phase, Server};
-use control::{Decision, Job};
 use coordination::records::{self, Cause, Causes, Delay};
+use decisions::{Decision, Job};
 use servers::clock;
 use servers::server::unpinned;
 use tracing::{info, warn};
@@ -202,7 +202,7 @@ impl Driver {
         let mut records = self.seen.followed.iter();
         let is_behind = records.any(|(pool, record)| {
             let wanted = self.open_request(pool);
-            record.phase == Phase::Fence || wanted.is_some_and(|desired| control::differs(desired, record))
+            record.phase == Phase::Fence || wanted.is_some_and(|desired| decisions::differs(desired, record))
         });
         is_behind || !self.seen.wants.is_empty() || self.seen.offer.is_some()
     }

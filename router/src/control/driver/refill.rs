@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use cluster::transition::Server;
-use control::{Copies, Job, Outcome};
 use coordination::records::PoolRecord;
+use decisions::{Copies, Job, Outcome};
 use invalidation::Gaps;
 use tracing::{info, warn};
 
@@ -14,7 +14,7 @@ use crate::shared::PoolReplicas;
 
 impl Driver {
     /// Collects the keys whose writes each replica has missed from the ledger of pending deletes, and reports
-    /// them to the crate `control`.
+    /// them to the crate `decisions`.
     pub(super) fn observe_gaps(&mut self) {
         let config = self.shared.config.load();
         let mut taken: BTreeMap<String, Gaps> = BTreeMap::new();

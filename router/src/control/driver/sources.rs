@@ -164,6 +164,6 @@ impl Driver {
     fn cannot_be_cleaned(&self, address: &str) -> bool {
         let mut awaited = self.seen.doubts.iter().filter(|cleaning| cleaning.is_awaited);
         let cleaning = awaited.find(|cleaning| cleaning.address == address);
-        cleaning.is_some_and(|cleaning| self.has_failed(&control::Job::Clean(cleaning.clone())))
+        cleaning.is_some_and(|cleaning| self.has_failed(&decisions::Job::Clean(cleaning.clone())))
     }
 }

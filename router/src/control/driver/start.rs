@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::transition::{Phase, addresses};
-use control::serving::{Gate, Serving};
-use control::{Deployment, Observed, Predecessors, Timers};
 use coordination::records::fingerprint;
+use decisions::serving::{Gate, Serving};
+use decisions::{Deployment, Observed, Predecessors, Timers};
 use discovery::table::Query;
 use servers::clock;
 use servers::health::eject::Ejector;

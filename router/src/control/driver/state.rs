@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use control::serving::{self, Event, Serving};
-use control::{Deployment, Job, Observed, Outcome, Predecessors, Settings, Timers};
 use coordination::Term;
 use coordination::records::{DesiredState, View};
 use coordination::store::Store;
+use decisions::serving::{self, Event, Serving};
+use decisions::{Deployment, Job, Observed, Outcome, Predecessors, Settings, Timers};
 use discovery::table::Query;
 use host::disk::Disk;
 use invalidation::{Hold, Peers};
@@ -63,7 +63,7 @@ pub(super) struct Own {
     /// A hash of the configuration file or command line, without changes made through the admin API.
     pub source: String,
     /// The pools as the file or command line lists them.
-    pub written: BTreeMap<String, control::Pool>,
+    pub written: BTreeMap<String, decisions::Pool>,
     /// The text of these lists, which shows whether the next version has edited them.
     pub written_lists: WrittenLists,
     pub config: Config,
@@ -207,7 +207,7 @@ impl Driver {
 
     /// The latest requested server list for `pool`, if that request is still outstanding.
     pub(super) fn open_request(&self, pool: &str) -> Option<&DesiredState> {
-        control::requests::open_request(&self.view, &self.seen, pool)
+        decisions::requests::open_request(&self.view, &self.seen, pool)
     }
 
     /// Whether names stay at their machines. A single router that migrates no items follows DNS at once.

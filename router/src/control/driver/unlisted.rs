@@ -9,7 +9,7 @@ use crate::shared::Unlisted;
 
 impl Driver {
     /// Finds the copy jobs whose old server has no key list, so that only the gets of clients can move its items. The
-    /// crate `control` and the workers both need to know them.
+    /// crate `decisions` and the workers both need to know them.
     pub(super) fn observe_unlisted(&mut self) {
         for (pool, source, copying) in self.jobs.migrations() {
             if copying.on_demand().is_some() {

@@ -1,4 +1,4 @@
-//! Starts and stops the background jobs that the crate `control` asks for, such as probing, cleaning and
+//! Starts and stops the background jobs that the crate `decisions` asks for, such as probing, cleaning and
 //! copying, and records their outcomes.
 
 use std::pin::Pin;
@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use cluster::Spread;
 use cluster::transition::{Phase, addresses};
-use control::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use coordination::link::{LinkError, expect_free};
 use coordination::records::{DesiredState, PoolRecord};
+use decisions::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use invalidation::Gaps;
 use servers::clock;
 use servers::server::Server;
@@ -37,7 +37,7 @@ const NO_POOL: &str = "this router does not have the pool";
 type Work = Pin<Box<dyn Future<Output = Outcome>>>;
 
 impl Driver {
-    /// Reports to the crate `control` which servers need stale keys deleted, and which of them must be clean
+    /// Reports to the crate `decisions` which servers need stale keys deleted, and which of them must be clean
     /// before a requested server list is used.
     pub(super) fn observe_clean_ups(&mut self) {
         let is_changing = self.builder.all_moving().next().is_some();
@@ -142,7 +142,7 @@ impl Driver {
                 && (self.builder.moving(pool).is_none() || self.seen.outcomes.iter().any(lacks_pool))
                 && self
                     .open_request(pool)
-                    .is_none_or(|desired| !desired.cold && !control::differs(desired, record))
+                    .is_none_or(|desired| !desired.cold && !decisions::differs(desired, record))
         };
         let stuck = if self.deployment.has_peers {
             None

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use cluster::transition::{Phase, Server, addresses};
-use control::{Observed, Settings};
 use coordination::records::{DesiredState, PoolRecord, Standing, View};
+use decisions::{Observed, Settings};
 use discovery::table::{Table, literal};
 use servers::server::{Address, unpinned};
 
@@ -72,7 +72,7 @@ impl Facts<'_> {
     }
 
     pub(super) fn open_request(&self, pool: &str) -> Option<&DesiredState> {
-        control::requests::open_request(self.view, self.seen, pool)
+        decisions::requests::open_request(self.view, self.seen, pool)
     }
 
     pub(super) fn answer_for(&self, address: &str) -> Vec<IpAddr> {

@@ -114,7 +114,7 @@ impl Inquiry {
             }
         }
         let mut wants = records.keys().filter_map(|pool| facts.open_request(pool));
-        let is_aborted = wants.any(|desired| desired.from == control::requests::ABORT);
+        let is_aborted = wants.any(|desired| desired.from == decisions::requests::ABORT);
         for (address, question) in &mut self.questions {
             question.has_begun |= is_replaced(address) || is_aborted && question.is_settled(now);
         }

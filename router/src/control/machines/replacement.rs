@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cluster::transition::addresses;
-use control::{Job, Outcome};
 use coordination::records::{DesiredState, PoolRecord};
+use decisions::{Job, Outcome};
 use servers::server::{pinned, unpinned};
 
 use super::facts::Facts;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{ResizeRecord, Server};
-use control::{Job, Mode, Observed, Outcome, Pool, Settings};
 use coordination::records::{DesiredState, OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{Record, SessionId};
+use decisions::{Job, Mode, Observed, Outcome, Pool, Settings};
 use serde_json::json;
 
 use super::facts::Dns;
@@ -325,7 +325,7 @@ fn a_running_machine_is_replaced_by_a_change_where_one_is_possible() {
         ),
         (
             "an operator has aborted it",
-            |scene| scene.store_desired_state("a:1 b:1", control::requests::ABORT),
+            |scene| scene.store_desired_state("a:1 b:1", decisions::requests::ABORT),
             (0, 0),
         ),
         (

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use cluster::Weight;
 use cluster::transition::{Phase, Server};
-use control::{Action, Job, Mode, Observed, Outcome, Pool, Settings, Timers};
 use coordination::own::table::Table;
 use coordination::reading::{News, Reading, SMALL_MAX};
 use coordination::records::{DesiredState, OnPartition, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
+use decisions::{Action, Job, Mode, Observed, Outcome, Pool, Settings, Timers};
 use host::clock;
 
 const PREFIX: &str = "/hearth/fleet/";
@@ -226,7 +226,7 @@ impl Fleet {
     fn act(&mut self, at: usize, view: &Arc<View>) {
         let now = self.now;
         let router = &mut self.routers[at];
-        let (decision, _) = control::decide(&router.settings, view, &router.seen, &mut router.timers, now);
+        let (decision, _) = decisions::decide(&router.settings, view, &router.seen, &mut router.timers, now);
         router
             .seen
             .outcomes
