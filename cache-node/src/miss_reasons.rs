@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use cluster::selection::Selector;
 use miss_reason::{
     Cause, Cover, Evidence, Finding, Futile, KeyHash, Note, Reason, Sample, State, Tick, classify,
 };
 use parking_lot::RwLock;
+use placement::selection::Selector;
 
 use crate::counters::Counters;
 use crate::store::Seconds;
@@ -300,7 +300,7 @@ pub(crate) const REASONS: [Reason; 5] = [
 mod tests {
     use std::sync::Arc;
 
-    use cluster::selection::Selection;
+    use placement::selection::Selection;
 
     use super::{Counters, Finding, KeyHash, MissReasons, Reason, Seconds, reason};
 

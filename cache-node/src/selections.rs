@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cluster::selection::{Cost, Selection, Selector};
 use parking_lot::Mutex;
+use placement::selection::{Cost, Selection, Selector};
 
 use crate::budget::Budget;
 

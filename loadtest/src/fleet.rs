@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cluster::{HashKind, Owners, Placement, PlacementError, Server, Topology, hashed_part};
+use placement::{HashKind, Owners, Placement, PlacementError, Server, Topology, hashed_part};
 
 use crate::scenario::{ClusterSpec, Nodes, OnNodeDown, name_of, zone_name};
 use crate::workload::keyspace::KeySpace;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use admin_api::checks::Unready;
 use arc_swap::ArcSwap;
-use cluster::transition::{Phase, ResizeRecord};
 use coordination::records::{Causes, Delay};
 use coordination::status::Cluster;
 use decisions::membership::Reach;
@@ -15,6 +14,7 @@ use discovery::Resolver;
 use invalidation::{Ledger, PendingStatus};
 use login::Users;
 use parking_lot::Mutex;
+use placement::transition::{Phase, ResizeRecord};
 use servers::clock;
 use servers::health::eject::Ejected;
 use tokio::sync::watch;

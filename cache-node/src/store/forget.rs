@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::selection::Selector;
+use placement::selection::Selector;
 
 use super::{ScanCursor, Store, buckets_per_step};
 

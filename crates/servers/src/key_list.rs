@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use client::Version;
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use tracing::info;
 
 use super::plain::{Connection, connection};

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::io;
 
-use cluster::selection::Selection;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use placement::selection::Selection;
 
 use crate::plain::Connection;
 use crate::stats::ServerStats;

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
-use cluster::HashKind;
 use futures_util::future::try_join_all;
 use indicatif::ProgressBar;
+use placement::HashKind;
 use servers::ServerStats;
 use servers::figures::SlabBytes;
 use servers::key_list::{KeyList, listed_key};

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster::HashKind;
+use placement::HashKind;
 use service::number::{count, percent, whole};
 
 use super::observe::{self, Limits, Observed};

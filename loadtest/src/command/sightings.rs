@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{HashKind, Placement, Server, Topology};
+use placement::{HashKind, Placement, Server, Topology};
 
 use service::number::percent;
 

@@ -19,7 +19,7 @@ mod traffic;
 
 use std::sync::OnceLock;
 
-use cluster::{HashKind, PlacementError};
+use placement::{HashKind, PlacementError};
 
 pub(crate) use cache::{Cache, Capacity};
 pub(crate) use replicas::Wanted;

@@ -1,6 +1,6 @@
 //! Simulates a fleet and its clients. Each get goes to the key's owners, and a miss stores the key there.
 
-use cluster::{HashKind, Owners, Placement, PlacementError, Server, Topology};
+use placement::{HashKind, Owners, Placement, PlacementError, Server, Topology};
 use rand::RngExt as _;
 
 use super::cache::{Cache, Capacity};

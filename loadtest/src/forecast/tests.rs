@@ -1,6 +1,6 @@
 //! Compares forecasts from a recording with a fully simulated reference fleet.
 
-use cluster::{HashKind, Placement, Server, Topology};
+use placement::{HashKind, Placement, Server, Topology};
 use rand::RngExt as _;
 
 use super::cache::Cache;

@@ -3,7 +3,7 @@
 //! The user's server names are not known, so the figures are those of the worst servers: the worst places in the list
 //! for a hash by position, and the largest shares for a ring.
 
-use cluster::{HashKind, Placement, Server, Topology, predict};
+use placement::{HashKind, Placement, Server, Topology, predict};
 
 /// A larger fleet gets the worst case of its kind of hash, because its placement would take too long.
 const PLACED_MAX: u64 = 128;
@@ -160,7 +160,7 @@ impl Movement {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{HashKind, Placement, Server, Topology};
+    use placement::{HashKind, Placement, Server, Topology};
     use rand::RngExt as _;
     use rand::seq::SliceRandom as _;
 

@@ -7,8 +7,8 @@
 
 use std::collections::HashMap;
 
-use cluster::HashKind;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use placement::HashKind;
 
 use super::HEADER;
 

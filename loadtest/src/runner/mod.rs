@@ -117,7 +117,7 @@ pub(crate) enum RunError {
     #[error("`speed` needs a trace with times")]
     Timeless,
     #[error("the topology cannot be used: {0}")]
-    Placement(#[from] cluster::PlacementError),
+    Placement(#[from] placement::PlacementError),
     #[error("{0} does not run at that time")]
     NotThere(String),
     #[error("{what}: {why}")]

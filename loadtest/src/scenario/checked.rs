@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::HashKind;
+use placement::HashKind;
 use serde::Deserialize;
 use service::nearest;
 

@@ -3,7 +3,7 @@
 //! A new field of [`ClusterSpec`] would break its users' code, so the setting is taken out of the file before that is
 //! read, and kept as a router on each node.
 
-use cluster::HashKind;
+use placement::HashKind;
 use service::nearest;
 
 use super::overrides::Result;

@@ -15,7 +15,7 @@ mod words;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::HashKind;
+use placement::HashKind;
 use serde::Deserialize;
 
 pub(crate) use self::overrides::Overrides;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::transition::ResizeRecord;
 use parking_lot::Mutex;
+use placement::transition::ResizeRecord;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
 use coordination::records::{Cause, DesiredState, PoolRecord, SCATTERED, Seen};
+use placement::transition::{FORMAT_OF_SEVERAL, Phase, ResizeRecord, Server, addresses};
 
 use crate::change::{FENCES_MAX, differs, has_copies};
 use crate::decision::{Cleaning, Items, Outcome};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server, addresses};
 use coordination::records::{Cause, DesiredState, PoolRecord, SCATTERED, Seen};
+use placement::transition::{FENCE_MAX, Phase, Progress, ResizeRecord, Server, addresses};
 
 use crate::decision::{Job, Outcome};
 use crate::replicas::{self, Copies};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster::transition::ResizeRecord;
 use coordination::records::{Cause, PoolRecord};
+use placement::transition::ResizeRecord;
 
 use crate::decision::{Cleaning, Items, Job, Outcome};
 use crate::round::Round;

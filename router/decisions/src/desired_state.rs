@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster::Spread;
-use cluster::transition::{Phase, Server, addresses};
 use coordination::records::{DesiredState, PoolRecord, Seen};
+use placement::Spread;
+use placement::transition::{Phase, Server, addresses};
 
 use crate::change::differs;
 use crate::decision::Action;

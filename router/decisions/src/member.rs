@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use cluster::transition::Phase;
 use coordination::records::{
     Cause, Causes, OnPartition, PROTOCOL, PoolRecord, Router, RouterState, Seen, Standing, View, Wait,
 };
 use coordination::store::{SESSION_TTL, SessionId, Swap};
+use placement::transition::Phase;
 
 use crate::decision::{Action, Decision};
 pub use crate::desired_state::LEAVE_MAX;

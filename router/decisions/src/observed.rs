@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use cluster::Spread;
-use cluster::transition::{ResizeRecord, Server};
 use coordination::records::{
     Addresses, DesiredState, OnPartition, PoolRecord, REPLICATED, Routes, Standing, fingerprint,
 };
 use coordination::store::{Revision, SessionId};
+use placement::Spread;
+use placement::transition::{ResizeRecord, Server};
 
 use crate::decision::{Cleaning, Job, Outcome};
 use crate::deployment::{Deployment, Mode};

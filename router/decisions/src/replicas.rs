@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::Owners;
-use cluster::transition::{Phase, Server, addresses};
 use coordination::contents::Contents;
 use coordination::records::{PoolRecord, Seen};
+use placement::Owners;
+use placement::transition::{Phase, Server, addresses};
 
 use crate::decision::{Action, Job, Outcome, Targets};
 use crate::round::Round;
@@ -43,7 +43,7 @@ impl Copies {
             let wanted = servers.len();
             return Self { wanted, full };
         }
-        let weighted = |server: &Server| cluster::Server::weighted(server.name.clone(), server.weight);
+        let weighted = |server: &Server| placement::Server::weighted(server.name.clone(), server.weight);
         let zones = servers.iter().map(|server| spread.zone(&server.name));
         let owners = Owners::new(
             &Vec::from_iter(servers.iter().map(weighted)),

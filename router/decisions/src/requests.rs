@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::transition::Phase;
 use coordination::records::{DesiredState, PoolRecord, View};
+use placement::transition::Phase;
 
 use crate::change::differs;
 use crate::deployment::{Deployment, Mode};
@@ -169,9 +169,9 @@ impl<'r> Requests<'r> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::Weight;
-    use cluster::transition::{ResizeRecord, Server};
     use coordination::records::{DesiredState, View};
+    use placement::Weight;
+    use placement::transition::{ResizeRecord, Server};
 
     use super::{Refusal, Request, Requests};
     use crate::{Mode, Observed};

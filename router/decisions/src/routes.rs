@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use cluster::transition::{FENCE_MAX, addresses};
 use coordination::records::{Cause, PoolRecord, REPLICATED, Router, Routes, Standing, Switch};
 use coordination::store::SESSION_TTL;
+use placement::transition::{FENCE_MAX, addresses};
 
 use crate::decision::{Action, Cleaning, Items, Outcome};
 use crate::observed::Offer;

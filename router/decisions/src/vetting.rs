@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::transition::{AlarmingLoss, Server, addresses};
+use placement::transition::{AlarmingLoss, Server, addresses};
 
 use coordination::records::Cause;
 

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::Weight;
-use cluster::transition::{Phase, Server};
 use coordination::own::table::Table;
 use coordination::reading::{News, Reading, SMALL_MAX};
 use coordination::records::{DesiredState, OnPartition, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
 use decisions::{Action, Job, Mode, Observed, Outcome, Pool, Settings, Timers};
 use host::clock;
+use placement::Weight;
+use placement::transition::{Phase, Server};
 
 const PREFIX: &str = "/hearth/fleet/";
 /// What a request costs the store, without the records that it reads; and each of these.
@@ -101,7 +101,7 @@ impl Fleet {
                 rollout_time: Duration::ZERO,
             };
             let pool = Pool {
-                spread: cluster::Spread::default(),
+                spread: placement::Spread::default(),
                 hash: String::new(),
                 servers: servers(20),
                 is_discovered: false,

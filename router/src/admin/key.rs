@@ -113,7 +113,7 @@ async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option
         bytes: item.data.len() as u64,
         flags: item.flags,
         ttl_seconds: ttl_seconds(&connection.line().await?),
-        checksum: format!("{:016x}", cluster::spooky64(&item.data)),
+        checksum: format!("{:016x}", placement::spooky64(&item.data)),
         start: item.data[..item.data.len().min(SHOWN_BYTES)]
             .escape_ascii()
             .to_string(),

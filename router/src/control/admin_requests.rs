@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster::transition::Phase;
 use decisions::{Job, Observed, Offer};
+use placement::transition::Phase;
 
 use super::command::Answer;
 use super::job_table::has_failed;
@@ -113,9 +113,9 @@ impl AdminRequests {
 
 #[cfg(test)]
 mod tests {
-    use cluster::transition::{ResizeRecord, Server};
     use coordination::records::{DesiredState, PoolRecord};
     use decisions::{Cleaning, Items, Outcome};
+    use placement::transition::{ResizeRecord, Server};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -128,7 +128,7 @@ mod tests {
     fn record(address: &str, phase: Phase) -> PoolRecord {
         let name = "a".to_owned();
         let address = address.to_owned();
-        let weight = cluster::Weight::default();
+        let weight = placement::Weight::default();
         let server = Server {
             name,
             address,

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cluster::transition::Phase;
 use coordination::records::PoolRecord;
 use decisions::Deployment;
+use placement::transition::Phase;
 use servers::server::{Address, Server, unpinned};
 
 use super::error::ChangeError;
@@ -148,7 +148,7 @@ impl Builder {
 
     fn fits(&self, view: &PoolView, placement: &Placement) -> bool {
         let found = Placement::of(view, self.deployment);
-        let addresses = |placement: &Placement| cluster::transition::addresses(&placement.servers);
+        let addresses = |placement: &Placement| placement::transition::addresses(&placement.servers);
         // In a cluster, compare only the addresses. Weights may be set in each router's own routes, and are
         // then the same on all routers.
         let is_same_kind =
@@ -289,7 +289,8 @@ impl Builder {
 /// Gives a server the address `HOST:PORT` for `HOST/IP:PORT` if another pool uses that machine so. The records are
 /// renamed one by one. With two addresses, a machine would have two connections and two lists of pending deletes.
 fn renamed_early(mut placement: Placement, written: &Placement, machines: &Machines) -> Placement {
-    let [members, written] = [&placement, written].map(|list| cluster::transition::addresses(&list.servers));
+    let [members, written] =
+        [&placement, written].map(|list| placement::transition::addresses(&list.servers));
     for server in &mut placement.servers {
         if let Some((plain, ip)) = unpinned(&server.address)
             && machines.get(&plain).is_some_and(|used| *used == [ip])

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::selection::Selection;
 use invalidation::Rings;
+use placement::selection::Selection;
 use serde::{Deserialize, Serialize};
 use servers::server::Address;
 

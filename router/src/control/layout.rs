@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::transition::Server;
-use cluster::{Spread, Weight};
 pub(super) use coordination::records::REPLICATED;
 pub(super) use coordination::records::{ALL_SERVERS, SCATTERED, special_kind};
 use coordination::records::{PoolRecord, PoolShape, Routes, Shape, fingerprint};
 use decisions::{Deployment, Pool};
 use invalidation::ReplicatedPool;
+use placement::transition::Server;
+use placement::{Spread, Weight};
 use serde_json::Value;
 
 use crate::route::config::definition::{Definition, KnownSettings};

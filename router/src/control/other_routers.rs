@@ -1,9 +1,9 @@
 //! Compares a router's routes with those of the other routers, to decide whether it may serve beside them. This module
 //! does no I/O and reads no clock.
 
-use cluster::transition::addresses;
 use coordination::records::{Routes, Shape, View, serving};
 use invalidation::Peers;
+use placement::transition::addresses;
 
 use super::error::ChangeError;
 use super::layout::{Layout, REPLICATED, SHARDED};

@@ -1,7 +1,7 @@
 //! Logs the beginning and the end of each resize, with its servers and its effect.
 
-use cluster::transition::{Phase, Server};
 use coordination::records::PoolRecord;
+use placement::transition::{Phase, Server};
 use tracing::info;
 
 /// A server as `--sharded` and `hearth add` take it.

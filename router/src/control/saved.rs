@@ -135,7 +135,7 @@ impl Saved {
 
     /// The addresses of the servers by which the router has last placed the keys of `pool`.
     pub(crate) fn servers_of(&self, pool: &str) -> Option<BTreeSet<String>> {
-        Some(cluster::transition::addresses(
+        Some(placement::transition::addresses(
             &self.record.as_ref()?.pools.get(pool)?.new,
         ))
     }

@@ -48,7 +48,7 @@ pub(crate) fn terms(store_within: Duration, refill_after: Duration) -> Terms {
 }
 
 fn slot(key: &[u8]) -> usize {
-    usize::try_from(cluster::spooky64(key) % SLOTS as u64).unwrap_or(0)
+    usize::try_from(placement::spooky64(key) % SLOTS as u64).unwrap_or(0)
 }
 
 impl Markers {

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use admin_api::member::{Code, Member, Problem, Server, Stage};
-use cluster::Weight;
-use cluster::transition::Phase;
 use coordination::records::PoolRecord;
 use decisions::MEMBER;
 use decisions::membership::{self, Choice, Facts, Listed, Peer, Place, Step, Survey, port_closed};
 use futures_util::future::join_all;
+use placement::Weight;
+use placement::transition::Phase;
 use servers::clock;
 use tokio::time::sleep;
 use tracing::{error, info, warn};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use admin_api::member::Member;
-use cluster::transition::ResizeRecord;
 use decisions::membership::{Entry, Survey};
 use decisions::role::Presence;
 use parking_lot::Mutex;
+use placement::transition::ResizeRecord;
 use tokio::sync::watch;
 
 use super::identity::{Identity, POOL, addresses_of};

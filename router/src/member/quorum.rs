@@ -9,11 +9,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use admin_api::member::{Code, Problem};
-use cluster::transition::{ResizeRecord, addresses};
 use decisions::membership::{Quorum, Reach, has_half};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use invalidation::{Majority, READ_LEASE};
+use placement::transition::{ResizeRecord, addresses};
 use servers::clock;
 use tokio::time::timeout;
 use tracing::{info, warn};

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
-use cluster::spooky64;
 use invalidation::own_items::{RESERVED, say_hello};
+use placement::spooky64;
 use servers::key_list::open;
 use servers::plain::Connection;
 use servers::server::Server;

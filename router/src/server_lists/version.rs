@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::transition::ResizeRecord;
+use placement::transition::ResizeRecord;
 
 use crate::route::tree::Config;
 

@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster::transition::Phase;
 use host::simulation::{Dice, elapsed};
 use one_server::{Allowances, Connection, Faults, Protocol, Workload};
+use placement::transition::Phase;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::sleep;

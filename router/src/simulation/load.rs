@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use changes::{Change, Row, Table};
-use cluster::transition::Phase;
 use database_log::batch::{Batch, Stage};
 use host::simulation::{Dice, elapsed};
+use placement::transition::Phase;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster::transition::Phase;
 use host::Rule;
 use host::simulation::{Dice, Link, elapsed};
+use placement::transition::Phase;
 use tokio::time::sleep;
 
 use super::operator::Operator;

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use cluster::transition::Phase;
 use coordination::own::Own;
 use coordination::records::Addresses;
 use host::disk::Disk;
 use host::random;
 use host::simulation::{Listener, Machine, without_files};
+use placement::transition::Phase;
 use serde_json::{Value, json};
 use servers::server::SetErrors;
 use tokio::sync::{Notify, watch};

@@ -6,8 +6,8 @@ use std::io;
 use std::time::Duration;
 
 use client::ReplyKind;
-use cluster::{HashKind, KeyHash, hashed_part};
 use invalidation::own_items::is_own_item;
+use placement::{HashKind, KeyHash, hashed_part};
 use protocol::{Get, Key, Keys, Request};
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::plain::connection;
@@ -50,7 +50,7 @@ impl Hash {
         };
         let config = configuration(&options).map_err(|error| error.to_string())?;
         let servers = config.pools.iter().flat_map(|view| {
-            let shares = view.topology.iter().flat_map(cluster::predict::shares);
+            let shares = view.topology.iter().flat_map(placement::predict::shares);
             view.pool
                 .servers
                 .iter()

@@ -56,7 +56,7 @@ impl Core {
         counters.connections_accepted.add(1);
         counters.connections_open.add(1);
         let ready = &self.ready;
-        let from = peer.map_or(0, |ip| cluster::spooky64(ip.to_string().as_bytes()));
+        let from = peer.map_or(0, |ip| placement::spooky64(ip.to_string().as_bytes()));
         let id = self.sessions.clients.insert_with(|id| {
             let waker = SocketWaker::new(Token::Client(id.index()), ready);
             Client::new(id, socket, waker, from)

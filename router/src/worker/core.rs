@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 use servers::clock::Micros;
 use socket_ring::Ring;
 use tokio::task::JoinSet;

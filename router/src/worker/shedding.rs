@@ -96,7 +96,7 @@ impl Core {
         let Some(client) = self.sessions.clients.get(client) else {
             return false;
         };
-        let key = Some(cluster::spooky64(request.key));
+        let key = Some(placement::spooky64(request.key));
         matches!(request.op, Op::Set | Op::Add)
             && (self.common.writes.shed_gets).take(request.from, request.key, self.now_us())
             && !client.has_read

@@ -1,6 +1,6 @@
 //! Tests of key placement on servers, multi-gets and replicated pools.
 
-use cluster::{HashKind, Placement, Server, Topology};
+use placement::{HashKind, Placement, Server, Topology};
 
 use crate::support::{Client, Memcached, Nodes, router};
 

@@ -1,6 +1,6 @@
 //! Which keys count as in use, and how routers learn of them.
 
-use cluster::selection::Selection;
+use placement::selection::Selection;
 
 use super::Talk;
 

@@ -3,8 +3,8 @@
 use std::task::Waker;
 
 use bytes::BytesMut;
-use cluster::HashKind;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use placement::HashKind;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

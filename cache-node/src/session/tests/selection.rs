@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 

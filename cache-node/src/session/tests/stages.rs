@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use protocol::stage::{Answer, StagedItem, Step, VALUE_MAX_BYTES, id_of};
 use tempfile::TempDir;
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ahash::AHashSet;
-use cluster::selection::Selector;
+use placement::selection::Selector;
 
 use super::{Shard, key_of};
 use crate::store::api::Lookup;

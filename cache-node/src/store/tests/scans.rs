@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use cluster::selection::Selection;
+use placement::selection::Selection;
 
 use super::{Store, delete, get, now, set, store};
 use crate::store::ScanCursor;

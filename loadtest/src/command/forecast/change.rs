@@ -1,6 +1,6 @@
 //! Formats the forecast for one planned server change: the hit rate right after it and in the long run.
 
-use cluster::{HashKind, Placement, PlacementError, Server, Topology};
+use placement::{HashKind, Placement, PlacementError, Server, Topology};
 use service::number::{bytes, percent, seconds, whole};
 use service::text::table;
 

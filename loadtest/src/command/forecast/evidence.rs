@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::HashKind;
+use placement::HashKind;
 use service::number::{percent, whole};
 
 use super::ForecastArgs;

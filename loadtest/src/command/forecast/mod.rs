@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::ArgPredicate;
-use cluster::HashKind;
+use placement::HashKind;
 
 use self::change::Planned;
 use self::layouts::Layouts;

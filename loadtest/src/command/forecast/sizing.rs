@@ -1,6 +1,6 @@
 //! Formats the output of `loadtest forecast` when no change is given: the fleet's size and the size it needs.
 
-use cluster::PlacementError;
+use placement::PlacementError;
 use service::number::{self, percent, seconds, three_digits, whole};
 use service::text::table;
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cluster::HashKind;
+use placement::HashKind;
 
 use super::change::{self, Planned};
 use super::evidence::Evidence;

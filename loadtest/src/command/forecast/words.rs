@@ -1,7 +1,7 @@
 //! Formatting and warnings shared by both outputs of `loadtest forecast`: fleet sizing and the cost of a
 //! change.
 
-use cluster::PlacementError;
+use placement::PlacementError;
 use service::number::{factor, percent, seconds, three_digits};
 
 use crate::forecast::{Capacity, Fleet, Forecast, Member, Model};

@@ -1,7 +1,7 @@
 //! The answer of `resize` for a user's own numbers: a table of limits, and the steps that keep the database within its
 //! capacity.
 
-use cluster::{HashKind, KeyHash};
+use placement::{HashKind, KeyHash};
 use serde_json::{Value, json};
 use service::number::count;
 

@@ -14,7 +14,7 @@ mod way;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cluster::HashKind;
+use placement::HashKind;
 use serde_json::{Value, json};
 use service::number::count;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cluster::HashKind;
+use placement::HashKind;
 use service::number::{bytes, count, percent, three_digits};
 
 use super::ResizeArgs;

@@ -187,7 +187,7 @@ impl<'a> Site<'a> {
 
     /// The scenario of a run, with a change that comes after its end.
     fn before_change(&self) -> Result<Scenario, String> {
-        let mut scenario = self.scenario(&Way::warm(cluster::HashKind::Rendezvous))?;
+        let mut scenario = self.scenario(&Way::warm(placement::HashKind::Rendezvous))?;
         scenario.phases.pop();
         Ok(scenario)
     }

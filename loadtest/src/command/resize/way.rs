@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster::HashKind;
+use placement::HashKind;
 
 use super::ResizeArgs;
 use crate::record::replicas::Layout;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::Placement;
+use placement::Placement;
 use service::number::{count, percent};
 
 use super::probe::Seen;

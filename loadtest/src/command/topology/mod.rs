@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::{HashKind, Placement, Server, Topology};
+use placement::{HashKind, Placement, Server, Topology};
 use service::number::{count, percent};
 
 use crate::exit::Exit;
@@ -143,7 +143,7 @@ fn resolve(args: &TopologyArgs) -> Result<(Target, Vec<Target>, Option<Placement
         Some(name) => {
             let hash: HashKind = name
                 .parse()
-                .map_err(|error: cluster::UnknownHash| error.to_string())?;
+                .map_err(|error: placement::UnknownHash| error.to_string())?;
             let topology = Topology::new(hash, nodes.iter().map(|node| Server::new(node.name.clone())));
             Some(Placement::new(&topology).map_err(|error| error.to_string())?)
         }

@@ -4,7 +4,7 @@ mod pools;
 
 use std::str::FromStr;
 
-use cluster::HashKind;
+use placement::HashKind;
 use serde_json::{Map, Value, json};
 
 use pools::{Setting, Settings};

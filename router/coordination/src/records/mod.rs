@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Deref;
 
-use cluster::Spread;
-use cluster::transition::{FORMAT_OF_SEVERAL, ResizeRecord, Server};
+use placement::Spread;
+use placement::transition::{FORMAT_OF_SEVERAL, ResizeRecord, Server};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

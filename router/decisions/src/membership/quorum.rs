@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use cluster::transition::ResizeRecord;
+use placement::transition::ResizeRecord;
 
 /// How long too few servers must have answered. It outlasts a restart of several members, and two lost SYNs.
 const MINORITY_AFTER: Duration = Duration::from_millis(2300);
@@ -70,8 +70,8 @@ impl Quorum {
 
 #[cfg(test)]
 mod tests {
-    use cluster::Weight;
-    use cluster::transition::Server;
+    use placement::Weight;
+    use placement::transition::Server;
 
     use super::*;
 

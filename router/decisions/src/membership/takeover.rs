@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster::transition::ResizeRecord;
+use placement::transition::ResizeRecord;
 
 use crate::role::{Presence, Report};
 
@@ -67,9 +67,9 @@ pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook 
 #[cfg(test)]
 mod tests {
     use admin_api::member::{self, Member};
-    use cluster::Weight;
-    use cluster::transition::Server;
     use coordination::Origin;
+    use placement::Weight;
+    use placement::transition::Server;
 
     use super::*;
     use crate::role::tests::report;

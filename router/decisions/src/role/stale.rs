@@ -1,7 +1,7 @@
 //! Decides which keys may be stale when a router exchanges its records for those of another line.
 
-use cluster::transition::Phase;
 use coordination::records::PoolRecord;
+use placement::transition::Phase;
 
 /// A change raises the epoch by 4. A takeover and each lost router add 1. With a larger difference between two lines,
 /// one of them may have made two changes.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::Weight;
-use cluster::transition::{ResizeRecord, Server};
 use coordination::own::table::Table;
 use coordination::records::{PoolRecord, View};
 use coordination::store::{Record, Snapshot};
 use coordination::{Origin, Term, line_of};
+use placement::Weight;
+use placement::transition::{ResizeRecord, Server};
 
 use super::*;
 use Standing::{Alone, Coordinator, Follower, Stranded};

@@ -8,12 +8,12 @@ mod too_old;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use cluster::transition::{Phase, ResizeRecord, Server};
-use cluster::{Spread, Weight};
 use coordination::contents::Run;
 use coordination::own::table::Table;
 use coordination::records::{DesiredState, OnPartition, PoolShape, Shape, View};
 use coordination::store::{SESSION_TTL, SessionId, Swap, Swapped};
+use placement::transition::{Phase, ResizeRecord, Server};
+use placement::{Spread, Weight};
 
 use crate::change::FENCES_MAX;
 use crate::desired_state::LEAVE;

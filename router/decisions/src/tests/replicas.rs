@@ -1,6 +1,6 @@
 //! Decisions about a pool with replicas.
 
-use cluster::Spread;
+use placement::Spread;
 
 use super::Cluster;
 use crate::{Copies, Mode};

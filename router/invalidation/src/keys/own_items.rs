@@ -12,7 +12,7 @@
 
 use std::io;
 
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use servers::plain::Connection;
 
 /// Follows a key in the name of the item in which routers note its open misses. That item holds no value of a client.
@@ -106,7 +106,7 @@ pub fn lasting_names(prefix: &str) -> Vec<String> {
 
 /// The name of the item that a router stores while it writes `key`. All routers must agree on it.
 pub fn lease_of(key: &[u8]) -> String {
-    format!("{}{:016x}", LEASE, cluster::spooky64(key))
+    format!("{}{:016x}", LEASE, placement::spooky64(key))
 }
 
 #[inline]

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use cluster::selection::{self, Selection};
+use placement::selection::{self, Selection};
 
 use crate::keys::own_items::MARKER_SUFFIX;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{ReplyKind, Version};
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use protocol::{FlushAll, Request};
 use servers::key_list::{InspectError, KeyList, exact_key_list, listed_key};
 use servers::limited::{Lack, learn};

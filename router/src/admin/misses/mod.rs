@@ -28,9 +28,9 @@ use std::sync::Arc;
 use ::servers::clock;
 use ::servers::server::{Address, Server};
 use admin_api::misses::EventKind;
-use cluster::transition::Phase;
 use miss_reason::{Cause, Causes, Finding, KeyHash, Reason, Tick};
 use parking_lot::Mutex;
+use placement::transition::Phase;
 use service::history::{History, MarkId, Tone};
 
 use self::servers::{Plan, Servers, Visit, now};

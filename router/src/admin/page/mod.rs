@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use cluster::Placement;
+use placement::Placement;
 use serde_json::{Value, json};
 
 use servers::limited::{self, Lack};

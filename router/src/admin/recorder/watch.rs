@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::member::Stage;
-use cluster::transition::Phase;
 use parking_lot::Mutex;
+use placement::transition::Phase;
 use serde_json::Value;
 use tokio::time::timeout;
 

@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cluster::transition::CLAIM_TTL;
 use invalidation::{Ledger, MARKER_SUFFIX};
+use placement::transition::CLAIM_TTL;
 use protocol::UnixSeconds;
 use servers::clock;
 use servers::own_window::{OwnWindow, REQUEST_BYTES};

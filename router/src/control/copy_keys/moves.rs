@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::selection::Selection;
+use placement::selection::Selection;
 use servers::server::Address;
 
 use crate::route::pool::hash::ring::KeyRing;

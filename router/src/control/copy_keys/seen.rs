@@ -27,7 +27,7 @@ impl Seen {
 
     /// Adds the key, and returns whether it is new. Its bits are in one word, so that it costs one access to memory.
     pub(super) fn insert(&mut self, key: &[u8]) -> bool {
-        let hash = cluster::spooky64(key);
+        let hash = placement::spooky64(key);
         let bits = (0..4).fold(0, |bits, part| bits | 1 << (hash >> (6 * part) & 63));
         let word = usize::try_from(hash >> 32).unwrap_or(0) % self.words.len();
         let is_new = self.words[word] & bits != bits;

@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use client::Version;
-use cluster::transition::CLAIM_TTL;
 use decisions::Outcome;
 use invalidation::is_routers_item;
+use placement::transition::CLAIM_TTL;
 use servers::key_list::{InspectError, KeyList, listed_key, open};
 use servers::limited::{Lack, learn};
 use servers::own_window::OwnWindow;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cluster::Spread;
-use cluster::transition::{Server, addresses};
 use coordination::records::{DesiredState, fingerprint};
 use decisions::Pool;
 use decisions::requests::{self, Refusal, Request, Requests};
+use placement::Spread;
+use placement::transition::{Server, addresses};
 use servers::clock;
 use tracing::warn;
 

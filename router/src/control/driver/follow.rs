@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::transition::{Phase, ResizeRecord, addresses};
 use coordination::records::{DesiredState, PoolRecord};
 use decisions::role::Stale;
 use decisions::{Job, Move, Offer, Pool};
 use discovery::table::{DiscoveredServer, Query};
 use invalidation::{InForce, Rings as _};
+use placement::transition::{Phase, ResizeRecord, addresses};
 use servers::clock;
 use servers::server::{Address, Listed, Source, unpinned};
 use tracing::{info, warn};

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cluster::transition::addresses;
 use coordination::records::DesiredState;
 use decisions::{Decision, Job, Pool};
 use discovery::table::Query;
 use invalidation::Scope;
+use placement::transition::addresses;
 use servers::health::ServerState;
 use servers::server::{Address, Server};
 use tracing::info;

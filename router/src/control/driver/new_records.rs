@@ -1,8 +1,8 @@
 //! Pools that get their record with the next switch of routes: new ones, and those that have none in the saved routes.
 
-use cluster::transition::{Phase, addresses};
 use coordination::store::Swap;
 use decisions::{Action, Pool};
+use placement::transition::{Phase, addresses};
 
 use super::state::Driver;
 use crate::control::layout::is_recorded;

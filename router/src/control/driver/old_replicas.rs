@@ -1,7 +1,7 @@
 //! Reads `has_old_copies` of a state directory. It says that a router has served which wrote only the first replica of
 //! each key. The other replicas are then deleted and refilled.
 
-use cluster::transition::{Phase, addresses};
+use placement::transition::{Phase, addresses};
 use tracing::warn;
 
 use super::state::Driver;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::change::Unwritten;
-use cluster::transition::{Phase, Server};
 use coordination::records::{self, Cause, Causes, Delay};
 use decisions::{Decision, Job};
+use placement::transition::{Phase, Server};
 use servers::clock;
 use servers::server::unpinned;
 use tracing::{info, warn};

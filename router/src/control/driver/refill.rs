@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use cluster::transition::Server;
 use coordination::records::PoolRecord;
 use decisions::{Copies, Job, Outcome};
 use invalidation::Gaps;
+use placement::transition::Server;
 use tracing::{info, warn};
 
 use super::state::Driver;

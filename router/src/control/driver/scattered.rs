@@ -5,8 +5,8 @@
 //! these losses by comparing its old and its new configuration. A router that has missed the resize cannot do that, so
 //! this module derives them from the earlier server lists in the pool's record.
 
-use cluster::transition::{Phase, addresses};
 use coordination::records::PoolRecord;
+use placement::transition::{Phase, addresses};
 
 use super::state::Driver;
 use crate::control::clean_ups::{Loss, Shares, StaleKeys};

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::transition::{Phase, addresses};
 use coordination::records::fingerprint;
 use decisions::serving::{Gate, Serving};
 use decisions::{Deployment, Observed, Predecessors, Timers};
 use discovery::table::Query;
+use placement::transition::{Phase, addresses};
 use servers::clock;
 use servers::health::eject::Ejector;
 use servers::server::Source;

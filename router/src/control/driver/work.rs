@@ -5,12 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Spread;
-use cluster::transition::{Phase, addresses};
 use coordination::link::{LinkError, expect_free};
 use coordination::records::{DesiredState, PoolRecord};
 use decisions::{Cleaning, Copies, Decision, Items, Job, Outcome};
 use invalidation::Gaps;
+use placement::Spread;
+use placement::transition::{Phase, addresses};
 use servers::clock;
 use servers::server::Server;
 use tokio::task::{AbortHandle, JoinError};
@@ -378,7 +378,7 @@ impl Driver {
         };
         format!(
             "{:016x}",
-            cluster::spooky64(format!("{cluster}{pool}").as_bytes())
+            placement::spooky64(format!("{cluster}{pool}").as_bytes())
         )
     }
 

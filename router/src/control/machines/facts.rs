@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cluster::transition::{Phase, Server, addresses};
 use coordination::records::{DesiredState, PoolRecord, Standing, View};
 use decisions::{Observed, Settings};
 use discovery::table::{Table, literal};
+use placement::transition::{Phase, Server, addresses};
 use servers::server::{Address, unpinned};
 
 use crate::control::entries::Entries;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cluster::transition::addresses;
 use coordination::records::{DesiredState, PoolRecord};
 use decisions::{Job, Outcome};
+use placement::transition::addresses;
 use servers::server::{pinned, unpinned};
 
 use super::facts::Facts;

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::Weight;
-use cluster::transition::{ResizeRecord, Server};
 use coordination::records::{DesiredState, OnPartition, PoolRecord, Router, Seen, View};
 use coordination::store::{Record, SessionId};
 use decisions::{Job, Mode, Observed, Outcome, Pool, Settings};
+use placement::Weight;
+use placement::transition::{ResizeRecord, Server};
 use serde_json::json;
 
 use super::facts::Dns;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use cluster::Topology;
-use cluster::transition::Phase;
+use placement::Topology;
+use placement::transition::Phase;
 use schemars::{Schema, SchemaGenerator};
 use serde::de::{DeserializeOwned, DeserializeSeed, Error};
 use serde_json::{Map, Value};

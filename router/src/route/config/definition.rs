@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::transition::Server;
-use cluster::{Spread, Weight};
+use placement::transition::Server;
+use placement::{Spread, Weight};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use servers::server::{Listed, Source, unpinned};
@@ -502,16 +502,16 @@ mod tests {
     #[test]
     fn agreed_servers_keep_their_settings() {
         let agreed = |pool: Value, servers: &[(&str, &str)]| {
-            let server = |(name, address): &(&str, &str)| cluster::transition::Server {
+            let server = |(name, address): &(&str, &str)| placement::transition::Server {
                 name: (*name).to_owned(),
                 address: (*address).to_owned(),
-                weight: cluster::Weight::ONE,
+                weight: placement::Weight::ONE,
             };
             let servers = Vec::from_iter(servers.iter().map(server));
             let definition = definition(&pool).with_agreed(
                 "A",
                 &servers,
-                &cluster::Spread::default(),
+                &placement::Spread::default(),
                 &Default::default(),
             );
             definition.to_json()["pools"]["A"].take()
@@ -533,13 +533,13 @@ mod tests {
         let newer = json!({"servers": ["a=h:1", "b=h:2:ascii:tls"], "tags": ["x", "y"]});
         let recorded = definition(&newer).settings("A").into_iter();
         let recorded = recorded.map(|(address, settings)| (("A".to_owned(), address), settings));
-        let servers = [("a", "h:1"), ("b", "h:2")].map(|(name, address)| cluster::transition::Server {
+        let servers = [("a", "h:1"), ("b", "h:2")].map(|(name, address)| placement::transition::Server {
             name: name.to_owned(),
             address: address.to_owned(),
-            weight: cluster::Weight::ONE,
+            weight: placement::Weight::ONE,
         });
         let older = definition(&json!({"servers": ["a=h:1"], "tags": ["x"]}));
-        let followed = older.with_agreed("A", &servers, &cluster::Spread::default(), &recorded.collect());
+        let followed = older.with_agreed("A", &servers, &placement::Spread::default(), &recorded.collect());
         assert_eq!(followed.to_json()["pools"]["A"], newer);
     }
 

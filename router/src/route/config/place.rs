@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cluster::HashKind;
-use cluster::transition::Phase;
 use config_file::error::ConfigError;
+use placement::HashKind;
+use placement::transition::Phase;
 use servers::server::Server;
 
 use super::check::Checker;

@@ -34,7 +34,7 @@ const REFUSED: &str = "Hash stop not permitted";
 
 impl HashStopAllowListRoute {
     fn allows(&self, key: &[u8]) -> bool {
-        cluster::hashed_part(key).len() == key.len()
+        placement::hashed_part(key).len() == key.len()
             || self
                 .prefixes
                 .iter()

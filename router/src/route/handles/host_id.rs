@@ -31,7 +31,7 @@ pub(crate) fn chosen_among(all: Vec<Blueprint>, chosen: Blueprint, checker: &Che
 
 /// Returns the index, below `count`, that `host` hashes to.
 pub(crate) fn pick(host: &str, salt: &str, count: usize) -> usize {
-    let hash = cluster::spooky64(format!("{host}{salt}").as_bytes());
+    let hash = placement::spooky64(format!("{host}{salt}").as_bytes());
     usize::try_from(hash % count.max(1) as u64).unwrap_or(0)
 }
 

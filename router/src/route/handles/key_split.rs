@@ -87,7 +87,7 @@ impl KeySplitRoute {
         if number == 0 {
             return Some(Rc::clone(request));
         }
-        let hashed = cluster::hashed_part(&request.key);
+        let hashed = placement::hashed_part(&request.key);
         let rest = &request.key[hashed.len()..];
         let key = [hashed, format!("::{number}").as_bytes(), rest].concat();
         request.with_key(&key).map(Rc::new)

@@ -213,7 +213,7 @@ fn alias_in(reply: &Reply) -> Option<&[u8]> {
 fn unique(l1: u64, l2: u64) -> u64 {
     match l1 {
         0 => 0,
-        _ => cluster::spooky64([l1.to_le_bytes(), l2.to_le_bytes()].as_flattened()) >> 12 | 1 << 52,
+        _ => placement::spooky64([l1.to_le_bytes(), l2.to_le_bytes()].as_flattened()) >> 12 | 1 << 52,
     }
 }
 

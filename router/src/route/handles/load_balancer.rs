@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use cluster::{HashKind, Placement};
+use placement::{HashKind, Placement};
 
 use crate::route::config::check::{Checker, Children, ConfigError};
 use crate::route::engine::{Blueprint, Built, Effect, Explanation, Handle, Route, RouteContext, Step};
@@ -90,7 +90,7 @@ impl Balanced {
         match self.algorithm {
             Algorithm::WeightedHashing => {
                 let salt = &self.salt;
-                let part = cluster::hashed_part(key);
+                let part = placement::hashed_part(key);
                 let salted: Cow<'_, [u8]> = match attempt {
                     0 if salt.is_empty() => part.into(),
                     0 => [part, salt.as_bytes()].concat().into(),

@@ -79,7 +79,7 @@ impl Schedule {
                 _ => MigrationSide::To,
             };
         }
-        let hash = cluster::spooky64(cluster::hashed_part(key));
+        let hash = placement::spooky64(placement::hashed_part(key));
         if now < start.saturating_add(interval).saturating_add(hash % interval) {
             MigrationSide::From
         } else {

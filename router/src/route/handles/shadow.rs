@@ -158,7 +158,7 @@ pub(crate) fn blueprint(target: Blueprint, shadows: Vec<Shadow>) -> Blueprint {
 impl Select {
     fn key(&self, key: &[u8]) -> bool {
         if !self.keys_to_shadow.is_empty() {
-            let hashed = cluster::hashed_part(key);
+            let hashed = placement::hashed_part(key);
             return self
                 .keys_to_shadow
                 .iter()
@@ -171,7 +171,7 @@ impl Select {
             return true;
         }
         // Use the lower 32 bits of the hash, as mcrouter does.
-        let at = cluster::spooky64(cluster::hashed_part(key)) & u64::from(u32::MAX);
+        let at = placement::spooky64(placement::hashed_part(key)) & u64::from(u32::MAX);
         #[expect(clippy::cast_precision_loss, reason = "32 bits")]
         let at = at as f64 / f64::from(u32::MAX);
         (from..to).contains(&at)

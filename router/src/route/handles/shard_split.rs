@@ -125,7 +125,7 @@ struct ShardSplitRoute {
 
 /// Finds the shard name in a key. It lies between the first two colons and must end in a digit.
 fn shard(key: &[u8]) -> Option<Range<usize>> {
-    let part = cluster::hashed_part(key);
+    let part = placement::hashed_part(key);
     let start = memchr::memchr(b':', part)? + 1;
     let end = start + memchr::memchr(b':', &part[start..])?;
     part[start..end].last()?.is_ascii_digit().then_some(start..end)

@@ -1,6 +1,6 @@
 //! Server weights from DNS SRV records.
 
-use cluster::{HashKind, Weight};
+use placement::{HashKind, Weight};
 
 /// One SRV weight per server of a pool, not all equal. Equal weights are ignored, because Kubernetes
 /// publishes equal weights whose value changes with the number of pods.
@@ -52,7 +52,7 @@ mod tests {
     fn under(weights: &[u16], hash: &str) -> Option<Vec<f64>> {
         let announced = SrvWeights::of(weights.iter().copied().map(Some))?;
         let weights = announced.under(hash.parse().expect("a hash"))?;
-        Some(weights.into_iter().map(cluster::Weight::get).collect())
+        Some(weights.into_iter().map(placement::Weight::get).collect())
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Topology, Weight};
 use config_file::error::ConfigError;
 use invalidation::ReplicatedPool;
+use placement::{Topology, Weight};
 use servers::health::eject::Ejecting;
 use servers::server::{Address, Server};
 
@@ -191,7 +191,7 @@ impl PoolView {
                     .zones
                     .iter()
                     .map(|zone| zone.as_deref().unwrap_or_default());
-                cluster::spooky64(format!("{replicas} {}", Vec::from_iter(zones).join(" ")).as_bytes())
+                placement::spooky64(format!("{replicas} {}", Vec::from_iter(zones).join(" ")).as_bytes())
             }
         };
         Some(self.topology.as_ref()?.checksum() ^ self.hashed.as_ref()?.checksum() ^ of_copies)

@@ -17,8 +17,8 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster::transition::CLAIM_TTL;
 use invalidation::ServerBacklog;
+use placement::transition::CLAIM_TTL;
 use protocol::Exptime;
 use servers::clock::Micros;
 

@@ -52,7 +52,7 @@ impl ServerRoute {
         }
         // Use a different hash than server selection does, so that one server's keys spread over all its
         // connections.
-        let hash = u128::from(cluster::spooky64(hashed));
+        let hash = u128::from(placement::spooky64(hashed));
         let place = (hash * self.connections.len() as u128) >> 64;
         &self.connections[usize::try_from(place).expect("less than there are")]
     }

@@ -30,7 +30,7 @@ struct Picks {
 
 #[test]
 fn keys_stay_where_twemproxy_put_them() {
-    let vectors = include_str!("../../../../crates/cluster/src/hash/vectors/twemproxy.jsonl");
+    let vectors = include_str!("../../../../crates/placement/src/hash/vectors/twemproxy.jsonl");
     let mut compared = 0;
     for line in vectors.lines() {
         let line: Picks = serde_json::from_str(line).expect("a line of vectors");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ahash::AHashSet;
-use cluster::transition::FENCE_MAX;
+use placement::transition::FENCE_MAX;
 use servers::clock;
 use servers::server::{Address, FailureReply};
 

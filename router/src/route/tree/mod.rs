@@ -16,11 +16,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ahash::{AHashMap, AHashSet};
-use cluster::Topology;
 use config_file::DEFAULT_PREFIX;
 use discovery::Resolver;
 use discovery::table::Query;
 use invalidation::{Recipients, Region, ReplicatedPool};
+use placement::Topology;
 use serde_json::{Value, json};
 use servers::clock;
 use servers::server::{Address, Server};

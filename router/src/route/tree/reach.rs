@@ -319,7 +319,7 @@ impl Search<'_> {
             Effect::ByKey { rule, choices } => Reach::by_key(rule, self.effects(choices)),
             Effect::ByPrefix { prefixes, routes } => {
                 // Each comparison of two places reads the rule, so its length must not grow with the prefixes.
-                let digest = cluster::spooky64(format!("{prefixes:?}").as_bytes());
+                let digest = placement::spooky64(format!("{prefixes:?}").as_bytes());
                 Reach::by_key(&format!("prefixes {digest:x}"), self.routes(routes))
             }
             Effect::ByRoutingPrefix { names, routes } => {

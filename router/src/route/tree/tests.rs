@@ -338,7 +338,7 @@ fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
     let options = crate::args::Options::read(line).expect("a good line");
     let config = |source| Config::for_tests(source).expect("good");
     let config = config(super::from_servers(&options, &servers));
-    // The expected servers come from `pymemcache-five` in `crates/cluster/src/hash/vectors/clients.jsonl`.
+    // The expected servers come from `pymemcache-five` in `crates/placement/src/hash/vectors/clients.jsonl`.
     for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
         for key in [key.to_owned(), format!("app:{key}")] {
             let explained = super::explain::explain(&config, "get", &key).expect("told");

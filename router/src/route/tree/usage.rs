@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ahash::AHashSet;
-use cluster::HashKind;
+use placement::HashKind;
 
 use crate::route::engine::effect::Parts;
 use crate::route::engine::{Blueprint, Effect};

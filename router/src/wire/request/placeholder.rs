@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 pub(crate) use client::PLACEHOLDER_FLAGS as CLAIM_FLAGS;
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 use protocol::meta::{Base64Scratch, Flags};
 use protocol::{Expiry, Exptime, Store, StoreVerb, UnixSeconds, encode, meta};
 

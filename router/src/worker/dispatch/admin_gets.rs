@@ -70,7 +70,7 @@ fn answer(core: &Core, question: &str) -> Result<String, String> {
             service::version()
         ),
         // A number derived from the host, as in mcrouter. Routers on the same host return the same number.
-        "hostid" => (cluster::spooky64(core.settings.defaults.host_id.as_bytes()) >> 32).to_string(),
+        "hostid" => (placement::spooky64(core.settings.defaults.host_id.as_bytes()) >> 32).to_string(),
         "commands" => QUESTIONS.join("\n"),
         // mcrouter returns its log level. This router returns the log filter that was set at startup.
         "verbosity" => match arguments {

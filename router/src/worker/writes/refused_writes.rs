@@ -32,7 +32,7 @@ struct Content {
 
 impl Content {
     fn of(flags: u32, data: &[u8]) -> Self {
-        let checksum = cluster::spooky64(data);
+        let checksum = placement::spooky64(data);
         Self { checksum, flags }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct ShedGets {
 }
 
 fn locate<'s>(slots: &'s [Mutex<Slot>], from: u64, key: &[u8]) -> (parking_lot::MutexGuard<'s, Slot>, u64) {
-    let hash = cluster::spooky64(key) ^ from;
+    let hash = placement::spooky64(key) ^ from;
     (
         slots[usize::try_from(hash % SLOTS as u64).unwrap_or(0)].lock(),
         hash,

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use cluster::transition::{CLAIM_TTL, Phase};
 use invalidation::ServerBacklog;
+use placement::transition::{CLAIM_TTL, Phase};
 use servers::server::Server;
 
 use super::agreement;

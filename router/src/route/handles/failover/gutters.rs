@@ -46,7 +46,7 @@ pub(super) struct Gutters {
 /// Returns the request with `:failover=1` appended to its key. Returns `None` if the key has no hash stop or
 /// would be too long.
 pub(super) fn tagged(request: &OwnedRequest) -> Option<Rc<OwnedRequest>> {
-    if cluster::hashed_part(&request.key).len() == request.key.len() {
+    if placement::hashed_part(&request.key).len() == request.key.len() {
         return None;
     }
     request

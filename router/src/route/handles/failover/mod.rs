@@ -120,7 +120,7 @@ fn with_lifetime(
         }
     };
     let settings = Settings {
-        id: cluster::spooky64(checker.path().as_bytes()),
+        id: placement::spooky64(checker.path().as_bytes()),
         first_child: CHILDREN_SO_FAR.fetch_add(children.len(), Ordering::Relaxed),
         errors: given.failover_errors,
         policy: match given.failover_policy {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::num::NonZeroUsize;
 
-use cluster::{HashKind, Placement, hashed_part};
+use placement::{HashKind, Placement, hashed_part};
 
 use super::errors::{FailoverError, are};
 use crate::route::config::check::ConfigError;
@@ -199,7 +199,7 @@ impl Policy {
             Order::Rendezvous(tags) => {
                 let score = |index: &usize| {
                     let tag = tags.get(index - 1).map_or("", String::as_str);
-                    cluster::spooky64(&[hashed_part(key), tag.as_bytes()].concat())
+                    placement::spooky64(&[hashed_part(key), tag.as_bytes()].concat())
                 };
                 order[1..].sort_by_key(|index| std::cmp::Reverse(score(index)));
             }

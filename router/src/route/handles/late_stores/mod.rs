@@ -302,7 +302,7 @@ impl LateStoresRoute {
         ) else {
             return cx.ask(&self.target, &request).await;
         };
-        let value = cluster::spooky64(&data) ^ u64::from(flags);
+        let value = placement::spooky64(&data) ^ u64::from(flags);
         let store_within = Duration::from_millis(protection.terms.store_within);
         let event = match request.op {
             Op::Add if expires_within(exptime, store_within) => Event::Add(connection, value, Life::Short),

@@ -133,7 +133,7 @@ impl Notes {
         let text = key.iter().take_while(|byte| **byte > b' ' && **byte != 0x7F);
         let mut name: Vec<u8> = text.take(KEY_MAX_BYTES).copied().collect();
         if name.len() < key.len() {
-            name.extend_from_slice(format!("~{:016x}", cluster::spooky64(key)).as_bytes());
+            name.extend_from_slice(format!("~{:016x}", placement::spooky64(key)).as_bytes());
         }
         name.extend_from_slice(self.infix);
         name.extend_from_slice(MARKER_SUFFIX);

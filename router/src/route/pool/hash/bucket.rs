@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) use cluster::Buckets;
 use config_file::error::ConfigError;
+pub(crate) use placement::Buckets;
 use serde::de::Error;
 
 use crate::route::pool::amounts::Count;
@@ -15,7 +15,7 @@ pub(crate) struct Bucketizing {
     /// Assigns keys to buckets, and buckets to servers.
     #[serde(default)]
     bucketize: bool,
-    total_buckets: Option<Count<1, { cluster::CH3_BUCKETS_MAX as usize }>>,
+    total_buckets: Option<Count<1, { placement::CH3_BUCKETS_MAX as usize }>>,
     /// Number of buckets for keys with some prefixes. Example: `{"user:": 1000}`
     #[serde(default)]
     total_buckets_by_prefix: BTreeMap<String, u32>,

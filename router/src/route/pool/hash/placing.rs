@@ -1,7 +1,7 @@
 //! Maps a key to the index of its owner. It adds mcrouter's salt, buckets and repeated slots to a
 //! [`Placement`].
 
-use cluster::{Hashing, Placement, PlacementError, Topology, diff};
+use placement::{Hashing, Placement, PlacementError, Topology, diff};
 
 use super::HashSettings;
 

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster::selection::{self, Selection};
-use cluster::{HashKind, Owners, PlacementError, Topology, Weight};
+use placement::selection::{self, Selection};
+use placement::{HashKind, Owners, PlacementError, Topology, Weight};
 use serde::{Deserialize, Serialize};
 use servers::server::{Address, Server};
 
@@ -197,7 +197,7 @@ impl KeyRing {
         let servers = self.servers.iter();
         Topology::new(
             self.kind,
-            servers.map(|(name, weight, _)| cluster::Server::weighted(name.clone(), *weight)),
+            servers.map(|(name, weight, _)| placement::Server::weighted(name.clone(), *weight)),
         )
     }
 
@@ -389,7 +389,7 @@ impl KeyRing {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{HashKind, Server};
+    use placement::{HashKind, Server};
     use servers::server::Address;
 
     use super::{HashSettings, KeyRing};
@@ -397,7 +397,7 @@ mod tests {
     fn ring(hash: &str, servers: &[&str]) -> KeyRing {
         let kind: HashKind = hash.parse().unwrap();
         let settings = HashSettings::of(kind);
-        let topology = cluster::Topology::new(kind, servers.iter().copied().map(Server::new));
+        let topology = placement::Topology::new(kind, servers.iter().copied().map(Server::new));
         let addresses = servers.iter().map(|name| Address::Tcp(format!("{name}:1")));
         KeyRing::new(&settings, &topology, addresses).unwrap()
     }

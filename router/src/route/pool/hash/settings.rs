@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{HashKind, Server, Topology, Weight};
+use placement::{HashKind, Server, Topology, Weight};
 
 use super::bucket::Buckets;
 
@@ -106,7 +106,7 @@ impl HashSettings {
             Some(tag) => format!("{text} within {}", tag.escape_ascii()),
         };
         let text = if self.whole_key { text + WHOLE_KEY } else { text };
-        cluster::spooky64(text.as_bytes())
+        placement::spooky64(text.as_bytes())
     }
 
     /// Builds the topology for children with these names.

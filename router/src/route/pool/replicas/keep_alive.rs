@@ -126,7 +126,7 @@ impl KeepAlives {
 
     /// Whether the key was noted in the last rounds. From now on it was.
     fn is_recent(&self, key: &[u8]) -> bool {
-        let hash = cluster::spooky64(key);
+        let hash = placement::spooky64(key);
         let mark = hash ^ (self.rounds.get() / RECENT_ROUNDS);
         let recent = &mut self.pending.borrow_mut().recent;
         recent.resize(RECENT_KEYS, 0);

@@ -72,7 +72,7 @@ impl<'m> Line<'m> {
         Self {
             rivals,
             request,
-            hash: cluster::spooky64(&request.key),
+            hash: placement::spooky64(&request.key),
             cx,
             joined: Cell::new(None),
             has_waited: Cell::new(false),

@@ -77,9 +77,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use cluster::transition::Phase;
 use discovery::round_trips::RoundTrips;
 use invalidation::ServerBacklog;
+use placement::transition::Phase;
 use servers::server::Server;
 
 use super::checked::Pool;

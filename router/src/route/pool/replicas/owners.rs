@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use cluster::transition::Phase;
 use invalidation::{Ledger, MARKER_SUFFIX};
+use placement::transition::Phase;
 use servers::server::Address;
 
 use super::member::Member;

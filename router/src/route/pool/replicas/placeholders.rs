@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 use protocol::{Exptime, REPLACED_EXPIRY_FLAG};
 
 use super::member::{Member, ask_all};

@@ -8,7 +8,7 @@
 
 use std::rc::Rc;
 
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 use servers::server::FailureReply;
 
 use super::lease::KeyLease;

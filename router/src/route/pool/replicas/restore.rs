@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 
 use invalidation::MARKER_SUFFIX;
 

@@ -12,7 +12,7 @@ const MARK_BIT: u32 = 31;
 
 /// The tag of the server with this name. All routers must agree on it.
 pub(super) fn tag_of(name: &str) -> u64 {
-    cluster::spooky64(name.as_bytes()) >> (u64::BITS - TAG_BITS) | 1 << MARK_BIT
+    placement::spooky64(name.as_bytes()) >> (u64::BITS - TAG_BITS) | 1 << MARK_BIT
 }
 
 /// Turns a server's cas unique into the client's, or back. 0 means that the server has none.

@@ -151,7 +151,7 @@ impl Writes {
     /// Why a write cannot be staged now.
     fn obstacle(&self, replicas: &[&Member], request: &OwnedRequest, cx: &TaskContext) -> Option<WritePath> {
         let permitted = self.permit.path();
-        let demand = || (self.shared.rivals).demand(cluster::spooky64(&request.key), cx.worker().unix_us());
+        let demand = || (self.shared.rivals).demand(placement::spooky64(&request.key), cx.worker().unix_us());
         if permitted != WritePath::Staged {
             Some(permitted)
         } else if self.owners.is_changing() {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster::transition::CLAIM_TTL;
+use placement::transition::CLAIM_TTL;
 
 use super::decide::TIMEOUT;
 use super::moving::Moving;

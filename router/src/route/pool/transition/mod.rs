@@ -28,8 +28,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use cluster::transition::{FENCE_MAX, Phase};
 use invalidation::{MARKER_SUFFIX, ServerBacklog};
+use placement::transition::{FENCE_MAX, Phase};
 use servers::clock;
 use servers::server::Server;
 

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
-use cluster::transition::{CLAIM_TTL, Phase};
 use parking_lot::Mutex;
+use placement::transition::{CLAIM_TTL, Phase};
 use servers::clock;
 use servers::server::Server;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::transition::Phase;
+use placement::transition::Phase;
 
 use super::Moving;
 use crate::route::config::live_state::LiveState;

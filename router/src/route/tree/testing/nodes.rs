@@ -37,7 +37,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Sends requests straight to a server. `~` ends a line.
     pub(crate) fn ask(&mut self, server: &str, requests: &str) -> String {
-        let start = || Process::start(cluster::spooky64(server.as_bytes()), unix(), None);
+        let start = || Process::start(placement::spooky64(server.as_bytes()), unix(), None);
         let process = self.processes.entry(server.to_owned()).or_insert_with(start);
         let mut input = BytesMut::from(&*requests.replace('~', "\r\n"));
         let mut out = BytesMut::new();

@@ -7,7 +7,7 @@
 
 use std::hint::black_box;
 
-use cluster::{Placement, Server, Topology, Weight};
+use placement::{Placement, Server, Topology, Weight};
 use rustix::time::{ClockId, clock_gettime};
 
 const ROUNDS: u32 = 30;

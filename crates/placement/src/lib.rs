@@ -3,7 +3,7 @@
 //! The router uses it to route, and the load test uses it to predict routing, so the two always agree.
 //!
 //! ```
-//! use cluster::{HashKind, Placement, Server, Topology};
+//! use placement::{HashKind, Placement, Server, Topology};
 //!
 //! let before = Topology::new(HashKind::Rendezvous, ["n1", "n2", "n3"].map(Server::new));
 //! let mut after = before.clone();
@@ -12,9 +12,9 @@
 //!
 //! let (old, new) = (Placement::new(&before)?, Placement::new(&after)?);
 //! let keys: Vec<String> = (0..1000).map(|i| format!("user:{i}")).collect();
-//! let moved = cluster::diff::moved(&old, &new, keys.iter().map(|key| (key.as_bytes(), 1)));
-//! assert!((moved.key_fraction() - cluster::predict::remapped(&before, &after)).abs() < 0.06);
-//! # Ok::<(), cluster::PlacementError>(())
+//! let moved = placement::diff::moved(&old, &new, keys.iter().map(|key| (key.as_bytes(), 1)));
+//! assert!((moved.key_fraction() - placement::predict::remapped(&before, &after)).abs() < 0.06);
+//! # Ok::<(), placement::PlacementError>(())
 //! ```
 //!
 //! All hashes are specified and pinned by test vectors, because every release on every machine must pick the

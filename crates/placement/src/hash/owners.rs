@@ -11,7 +11,7 @@ use crate::server::Server;
 /// The owners of each key in a pool with several replicas.
 ///
 /// ```
-/// use cluster::{Owners, Server};
+/// use placement::{Owners, Server};
 ///
 /// let servers = ["a1", "a2", "b1", "b2"].map(Server::new);
 /// let owners = Owners::new(&servers, &["a", "a", "b", "b"].map(Some), 2);

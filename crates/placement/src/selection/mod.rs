@@ -1,11 +1,11 @@
 //! A set of keys that a router describes to a `cache-node`, so that the node can find them itself.
 //!
 //! ```
-//! use cluster::selection::Selection;
+//! use placement::selection::Selection;
 //!
 //! let selector = Selection::beginning_with(b"shop:").selector()?;
 //! assert!(selector.has(b"shop:1") && !selector.has(b"cart:1"));
-//! # Ok::<(), cluster::selection::Invalid>(())
+//! # Ok::<(), placement::selection::Invalid>(())
 //! ```
 
 mod cost;

@@ -5,9 +5,9 @@
     reason = "a test may panic; clippy knows test functions but not their helpers"
 )]
 
-use cluster::diff::{Moved, moved};
-use cluster::predict::{remapped, ring_share_cv, shares};
-use cluster::{HashKind, Placement, Server, Topology, Weight};
+use placement::diff::{Moved, moved};
+use placement::predict::{remapped, ring_share_cv, shares};
+use placement::{HashKind, Placement, Server, Topology, Weight};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop};
 use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 
