@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cache_node::config::jitter_share;
 use cache_node::embedded::member::{item_size, memory_limit};
-use router::embedded::member::ClientPort;
+use router::ClientPort;
 
 /// The port of the dashboard and the admin API, at which members ask each other.
 pub(crate) const ADMIN_PORT: u16 = 9311;

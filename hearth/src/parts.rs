@@ -6,6 +6,7 @@ use std::num::NonZero;
 use std::path::Path;
 use std::time::Duration;
 
+use cache_node::config::Config;
 use cache_node::embedded::member as node;
 use router::FlushPolicy;
 use router::embedded::member as proxy;
@@ -60,42 +61,46 @@ fn server_settings(options: &Options, ip: IpAddr) -> node::ServerSettings {
     }
 }
 
-fn router_settings(options: &Options, name: &str) -> Result<proxy::RouterSettings, String> {
-    let threads = options.threads.unwrap_or_else(|| router_threads(cores()));
-    Ok(proxy::RouterSettings {
-        port: options.port,
-        tls_port: options.tls_port,
-        threads: threads.into(),
-        conn_limit: options.conn_limit,
-        max_item_size: options.max_item_size.map(saturating_usize),
-        // A get reads the replica in the router's zone first.
-        zone: options.zone.as_deref().unwrap_or(name).parse()?,
-        drain_timeout: ROUTER_DRAIN_TIMEOUT,
-        flush_all_policy: FlushPolicy::Broadcast,
-        admin_token: options.admin_token.clone(),
-        auth_file: options.auth_file.clone(),
-        tls_cert: options.tls_cert.clone(),
-        tls_key: options.tls_key.clone(),
-        tls_ca: options.tls_ca.clone(),
-    })
+/// The router's options without `--router-args`.
+fn router_options(options: &Options, name: &str) -> Result<router::Options, String> {
+    let mut router = router::Options::default();
+    if let Some(port) = options.port {
+        router.set_port(port);
+    }
+    router.tls_port = options.tls_port;
+    router.threads = options.threads.unwrap_or_else(|| router_threads(cores())).into();
+    router.conn_limit = options.conn_limit.unwrap_or(router.conn_limit);
+    router.max_item_size = options
+        .max_item_size
+        .map_or(router.max_item_size, saturating_usize);
+    // A get reads the replica in the router's zone first.
+    router.zone = Some(options.zone.as_deref().unwrap_or(name).parse()?);
+    router.drain_timeout = ROUTER_DRAIN_TIMEOUT;
+    router.flush_all_policy = Some(FlushPolicy::Broadcast);
+    router.admin_token = options.admin_token.clone();
+    router.auth_file = options.auth_file.clone();
+    router.server_login = options.auth_file.clone();
+    router.tls_cert = options.tls_cert.clone();
+    router.tls_key = options.tls_key.clone();
+    router.tls_ca = options.tls_ca.clone();
+    Ok(router)
 }
 
 fn saturating_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// The server's configuration, without the default of `--persist`.
-pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String> {
+/// The server's configuration, without the default of `--persist`, and the options in it that have no effect.
+pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<(Config, Vec<String>), String> {
     let settings = server_settings(options, ip);
     // The settings are checked alone first, so that their errors are not blamed on `--server-args`.
-    let own = node::Line::new(&settings, &[])?;
+    let (own, _) = node::config(&settings, &[])?;
     if options.server_args.is_empty() {
-        return Ok(own);
+        return Ok((own, Vec::new()));
     }
-    let line = node::Line::new(&settings, &words(&options.server_args))
+    let (config, ignored) = node::config(&settings, &words(&options.server_args))
         .map_err(|why| format!("--server-args: {why}"))?;
-    let config = &line.config;
-    let first = line.config.listen.first();
+    let first = config.listen.first();
     let fixed = [
         (
             "-l",
@@ -115,7 +120,7 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
         (
             "--persist",
             "give it to `hearth serve` itself",
-            config.persist != own.config.persist,
+            config.persist != own.persist,
         ),
         ("--gossip-seed", "use --join", config.gossip.is_some()),
         (
@@ -124,15 +129,14 @@ pub(crate) fn server(options: &Options, ip: IpAddr) -> Result<node::Line, String
             !config.dump_enabled || !config.flush_enabled,
         ),
     ];
-    refuse("--server-args", &fixed).map(|()| line)
+    refuse("--server-args", &fixed).map(|()| (config, ignored))
 }
 
 /// The router's options, without what its member's identity sets. `name` is that of the machine.
-pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, String> {
-    let line = proxy::Line::new(router_settings(options, name)?, &words(&options.router_args))
+pub(crate) fn router(options: &Options, name: &str) -> Result<router::Options, String> {
+    let all = proxy::overridden(router_options(options, name)?, &words(&options.router_args))
         .map_err(|why| format!("--router-args: {why}"))?;
     let default = router::Options::default();
-    let all = line.options();
     let itself = "give it to `hearth serve` itself";
     let by_hand =
         "a member has one pool with the servers of all members. For other layouts, run `hearth router`";
@@ -179,13 +183,13 @@ pub(crate) fn router(options: &Options, name: &str) -> Result<proxy::Line, Strin
             only_prints,
         ),
     ];
-    refuse("--router-args", &fixed).map(|()| line)
+    refuse("--router-args", &fixed).map(|()| all)
 }
 
 /// Lets the router accept, and report in `stats settings`, no larger value than the server stores, unless it splits values.
-pub(crate) fn limit_item_size(router: &mut router::Options, server: &node::Line) {
+pub(crate) fn limit_item_size(router: &mut router::Options, server: &Config) {
     if router.big_value_split_threshold == 0 {
-        let stored = saturating_usize(server.config.item_size_max_bytes);
+        let stored = saturating_usize(server.item_size_max_bytes);
         router.max_item_size = router.max_item_size.min(stored);
     }
 }
@@ -203,31 +207,27 @@ mod tests {
 
     use super::*;
 
-    fn lines(args: &[&str]) -> Result<(proxy::Line, node::Line), String> {
+    fn lines(args: &[&str]) -> Result<(router::Options, Config), String> {
         let options = Options::try_parse_from([&["serve"], args].concat()).unwrap();
         let admin = SocketAddr::from(([10, 0, 0, 1], 9311));
         let proxy = router(&options, "web1")?;
-        Ok((proxy, server(&options, admin.ip())?))
+        Ok((proxy, server(&options, admin.ip())?.0))
     }
 
     #[test]
     fn the_defaults_keep_both_promises_and_other_options_pass_through() {
-        let (proxy, node) = lines(&[]).unwrap();
-        let router = proxy.options();
+        let (router, node) = lines(&[]).unwrap();
         assert_eq!(
             (router.listen.to_string(), router.port),
             ("127.0.0.1".to_owned(), 11211)
         );
         assert_eq!(router.flush_policy(), FlushPolicy::Broadcast);
-        assert_eq!(node.config.listen[0].address.to_string(), "10.0.0.1:11212");
+        assert_eq!(node.listen[0].address.to_string(), "10.0.0.1:11212");
         let (proxy, node) =
             lines(&["--router-args", "-t 9 -p 1", "--server-args", "-p 2", "-m", "1g"]).unwrap();
-        assert_eq!((proxy.options().threads, proxy.options().port), (9, 1));
+        assert_eq!((proxy.threads, proxy.port), (9, 1));
         assert_eq!(
-            (
-                node.config.listen[0].address.port(),
-                node.config.memory_limit_bytes
-            ),
+            (node.listen[0].address.port(), node.memory_limit_bytes),
             (2, 1 << 30)
         );
     }
@@ -236,21 +236,20 @@ mod tests {
     fn the_router_has_a_thread_for_two_cores() {
         assert_eq!([1, 2, 3, 4, 8, 64].map(router_threads), [1, 1, 2, 2, 4, 4]);
         assert_eq!(
-            lines(&[]).unwrap().0.options().threads,
+            lines(&[]).unwrap().0.threads,
             usize::from(router_threads(cores()))
         );
     }
 
     #[test]
     fn memcacheds_options_reach_the_part_that_clients_meet() {
-        let (proxy, node) = lines(&["-t", "3", "-c", "70", "-I", "2m", "--zone", "east"]).unwrap();
-        let router = proxy.options();
+        let (router, node) = lines(&["-t", "3", "-c", "70", "-I", "2m", "--zone", "east"]).unwrap();
         assert_eq!(
             (router.threads, router.conn_limit, router.max_item_size),
             (3, 70, 2 << 20)
         );
         assert_eq!(
-            (node.config.threads, &router.zone),
+            (node.threads, &router.zone),
             (3, &Some(router::OwnZone::Named("east".to_owned())))
         );
     }
@@ -266,8 +265,7 @@ mod tests {
             (&["-m", "128"], 128),
             (&["-m", "128", "--server-args", "-m 256"], 256),
         ] {
-            let (_, node) = lines(&[&["-t", "3", "--server-args", &with_file], args].concat()).unwrap();
-            let config = node.config;
+            let (_, config) = lines(&[&["-t", "3", "--server-args", &with_file], args].concat()).unwrap();
             assert_eq!(config.memory_limit_bytes, mebibytes << 20, "{args:?}");
             assert_eq!(config.item_size_max_bytes, 2 << 20);
             assert_eq!(config.threads, 3);
@@ -279,7 +277,7 @@ mod tests {
     #[test]
     fn further_addresses_follow_that_of_the_member() {
         let (_, node) = lines(&["--server-args", "-l 127.0.0.1"]).unwrap();
-        let addresses = Vec::from_iter(node.config.listen.iter().map(|listen| listen.address.to_string()));
+        let addresses = Vec::from_iter(node.listen.iter().map(|listen| listen.address.to_string()));
         assert_eq!(addresses, ["10.0.0.1:11212", "127.0.0.1:11212"]);
     }
 
@@ -287,11 +285,11 @@ mod tests {
     fn the_plain_port_is_off_as_with_the_routers_own_option() {
         let off = router::Options::read(["router", "-p", "off"]).unwrap();
         let (proxy, _) = lines(&["-p", "off"]).unwrap();
-        assert_eq!(proxy.options().port, off.port);
-        assert!(proxy.options().is_port_off && off.is_port_off);
+        assert_eq!(proxy.port, off.port);
+        assert!(proxy.is_port_off && off.is_port_off);
         let (proxy, _) = lines(&["-p", "off", "--router-args", "-p 7"]).unwrap();
-        assert_eq!(proxy.options().port, 7);
-        assert!(!proxy.options().is_port_off);
+        assert_eq!(proxy.port, 7);
+        assert!(!proxy.is_port_off);
     }
 
     #[test]
@@ -300,11 +298,11 @@ mod tests {
         let upstream = "--pem-cert-path up.pem --pem-key-path up.key";
         let tls = ["--tls-cert", path, "--tls-key", path, "--tls-ca", path];
         let (proxy, node) = lines(&[&tls[..], &["--router-args", upstream]].concat()).unwrap();
-        let server = node.config.tls.unwrap();
+        let server = node.tls.unwrap();
         assert_eq!(server.chain, Path::new(path));
         assert_eq!(server.client_certs, cache_node::config::ClientCerts::Require);
-        assert_eq!(proxy.options().tls_cert, Some(path.into()));
-        assert_eq!(proxy.options().tls_upstream_cert, Some("up.pem".into()));
+        assert_eq!(proxy.tls_cert, Some(path.into()));
+        assert_eq!(proxy.tls_upstream_cert, Some("up.pem".into()));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use admin_api::member::{Member, Server, Stage};
+use cache_node::config::Config;
 use cache_node::embedded::member as node;
 use router::OwnZone;
 use router::embedded::member::{
@@ -104,8 +105,8 @@ struct Prepared<'o> {
     identity: Identity,
     ports: Ports,
     kept: KeptSockets,
-    server: Option<node::Line>,
-    router: proxy::Line,
+    server: Option<Config>,
+    router: router::Options,
 }
 
 impl<'o> Prepared<'o> {
@@ -119,7 +120,7 @@ impl<'o> Prepared<'o> {
         let path =
             path.ok_or_else(|| Refused("HOME is not set: name a directory with --state".to_owned()))?;
         let (state, state_lock) = directories::lock(&path).map_err(Refused)?;
-        let zone = match &router.options().zone {
+        let zone = match &router.zone {
             Some(OwnZone::Named(zone)) => zone.clone(),
             _ => name.to_ascii_lowercase(),
         };
@@ -145,25 +146,31 @@ impl<'o> Prepared<'o> {
         let uses_tls = options.tls_ca.is_some();
 
         let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
-        let server = server.transpose().map_err(Refused)?;
+        let (server, ignored) = server.transpose().map_err(Refused)?.unzip();
         if let Some(server) = &server {
-            parts::limit_item_size(router.options_mut(), server);
+            parts::limit_item_size(&mut router, server);
         }
         let address = server
             .as_ref()
-            .and_then(|line| Some(line.config.listen.first()?.address));
+            .and_then(|server| Some(server.listen.first()?.address));
         identity.describe(address.map(|address| Server {
             address: address.to_string(),
             zone,
             uses_tls,
             ..Default::default()
         }));
-        let ports = ports::of(&options.listen, router.options(), admin).map_err(Refused)?;
-        let clients = router.close_unused(&mut kept, &ports);
+        let ports = ports::of(&options.listen, &router, admin).map_err(Refused)?;
+        let clients = proxy::close_unused(&router, &mut kept, &ports);
         let admins = Vec::from_iter([admin].into_iter().chain(ports.local_admin));
         ports::expect_free(&clients, &admins, address.as_slice()).map_err(Refused)?;
-        router.options_mut().listen = ports.clients[0].ip();
-        router.log_to_stderr().map_err(Refused)?;
+        router.listen = ports.clients[0].ip();
+        proxy::log_to_stderr(&router).map_err(Refused)?;
+        if let Some(ignored) = ignored.filter(|ignored| !ignored.is_empty()) {
+            warn!(
+                flags = ignored.join(", "),
+                "these memcached options have no effect in Hearth"
+            );
+        }
         if identity.lacks_servers().await {
             // `hearth init` may come only after the service has started on all machines.
             kept = KeptSockets::default();
@@ -171,8 +178,8 @@ impl<'o> Prepared<'o> {
             drop(signal(SignalKind::hangup()));
             proxy::report_ready();
         }
-        identity.configure(router.options_mut()).await;
-        router.check().map_err(Refused)?;
+        router.start_as(identity.router_start().await);
+        proxy::check(&router).map_err(Refused)?;
         Ok(Self {
             options,
             state,
@@ -191,17 +198,13 @@ impl<'o> Prepared<'o> {
         if self.options.persist.is_some() || self.options.no_server {
             directories::free_shared_memory(&self.state, self.options.persist.as_deref());
         }
-        let of_server = self
-            .server
-            .as_mut()
-            .map(node::Line::take_share)
-            .unwrap_or_default();
-        self.router.leave_files(of_server.files);
+        let of_server = self.server.as_mut().map(node::take_share).unwrap_or_default();
+        proxy::leave_files(&mut self.router, of_server.files);
         let server = Running::default();
         let open = self
             .server
             .take()
-            .map(|line| self.opener(line, Arc::clone(&server)));
+            .map(|config| self.opener(config, Arc::clone(&server)));
         self.identity.own_server = Some(Arc::new(Neighbour(Arc::clone(&server))));
         let opened = self.identity.open(open).map_err(Refused);
         let server_field = self
@@ -212,9 +215,7 @@ impl<'o> Prepared<'o> {
         let (stopper, started) = oneshot::channel();
         let mut router = tokio::task::spawn_blocking(move || {
             opened?;
-            let router = self
-                .router
-                .start(self.identity, self.ports, self.kept, of_server.bytes)
+            let router = proxy::start(self.router, self.identity, self.ports, self.kept, of_server.bytes)
                 .map_err(Refused)?;
             let _nobody_reads =
                 service::print(&(router.ready_line() + &server_field.unwrap_or_default() + "\n"));
@@ -253,10 +254,7 @@ impl<'o> Prepared<'o> {
             }
             _ => info!(name, admin, %state, "this machine is a member of a cluster"),
         }
-        let jitter = self
-            .server
-            .as_ref()
-            .map(|server| server.config.ttl_jitter.permille);
+        let jitter = self.server.as_ref().map(|server| server.ttl_jitter.permille);
         if let Some(permille @ 1..) = jitter {
             let percent = f64::from(permille) / 10.0;
             info!(
@@ -264,7 +262,7 @@ impl<'o> Prepared<'o> {
             );
         }
         let ip = self.identity.admin().ip();
-        let router = self.router.options();
+        let router = &self.router;
         let server_is_open =
             self.server.is_some() && self.options.auth_file.is_none() && self.options.tls_ca.is_none();
         let clients = self.ports.clients.iter().map(|address| {
@@ -291,13 +289,13 @@ impl<'o> Prepared<'o> {
     }
 
     /// Returns the function that starts the server, and puts it into `running`.
-    fn opener(&self, mut line: node::Line, running: Running) -> OpenServer {
+    fn opener(&self, mut config: Config, running: Running) -> OpenServer {
         if !self.options.dial_own_server {
-            line.allow_callers(self.router.threads());
+            config.callers = proxy::threads(&self.router);
         }
         if self.options.persist.is_none() {
-            match directories::in_shared_memory(&self.state, line.config.memory_limit_bytes) {
-                Ok(path) => line.config.persist = Some(path),
+            match directories::in_shared_memory(&self.state, config.memory_limit_bytes) {
+                Ok(path) => config.persist = Some(path),
                 Err(why) => warn!(
                     "items will not outlast a restart, because {why}. Enlarge /dev/shm, or name a directory with --persist"
                 ),
@@ -308,7 +306,7 @@ impl<'o> Prepared<'o> {
                 SavedItems::Serve => node::SavedItems::Serve,
                 SavedItems::Flush => node::SavedItems::Flush,
             };
-            *lock(&running) = Some(line.start(saved).map_err(|error| error.to_string())?);
+            *lock(&running) = Some(node::start(config, saved).map_err(|error| error.to_string())?);
             Ok(())
         })
     }

@@ -21,7 +21,6 @@ macro_rules! invariant {
 
 mod timeouts;
 
-mod args;
 mod net;
 mod wire;
 
@@ -49,6 +48,7 @@ mod control;
 mod member;
 
 mod admin;
+mod args;
 mod tasks;
 
 mod startup;
@@ -59,9 +59,11 @@ pub mod embedded;
 #[cfg(test)]
 mod simulation;
 
-pub use args::{Advertise, Coordinator, FlushPolicy, GetErrors, Options, OwnZone, ProtectDatabase};
+pub use args::{ClientPort, Coordinator, FlushPolicy, GetErrors, Options, ProtectDatabase};
 pub use coordination::records::OnPartition;
+pub use route::config::zone::OwnZone;
 pub use servers::server::SetErrors;
+pub use settings::Advertise;
 
 /// Re-exports the crate `refill`, which limits how many cache misses reach the database at once.
 pub use refill;

@@ -19,7 +19,6 @@ use servers::clock;
 use servers::health::eject::Ejected;
 use tokio::sync::watch;
 
-use crate::args::StateSource;
 use crate::counters::Registry;
 use crate::counters::pools::Pools;
 use crate::database::{Connect, Database};
@@ -29,7 +28,7 @@ use crate::route::pool::transition::MovingCounters;
 use crate::route::state::gate::Gate;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
-use crate::settings::Settings;
+use crate::settings::{Settings, StateSource};
 
 /// The result of the last configuration load.
 #[derive(Debug, Default, Clone)]

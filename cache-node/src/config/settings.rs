@@ -10,6 +10,7 @@ use service::amount;
 use super::container;
 use super::flash::FlashFile;
 use super::listen::{listen_addresses, resolve};
+use super::member::ServerSettings;
 use super::tls::RawTls;
 use super::{Config, ConfigError, Gossip, LogFormat, MEMORY_MAX, OverLimit, Protocol, UnixSocket, bad};
 use crate::ttl::JitterMode;
@@ -308,17 +309,9 @@ pub(super) struct Settings {
     /// The memory limit of the process's control group.
     #[arg(skip)]
     pub(super) container_bytes: Option<u64>,
+    /// What `hearth serve` has read from its own command line. The text of the same setting overrides each value.
     #[arg(skip)]
-    pub(super) parsed: Parsed,
-}
-
-/// Values that `hearth serve` has read from its own command line. The text of the same setting overrides each.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Parsed {
-    pub(super) memory_limit_bytes: Option<u64>,
-    pub(super) item_size_max_bytes: Option<u64>,
-    pub(super) ttl_jitter_permille: Option<u32>,
-    pub(super) drain_timeout: Option<Duration>,
+    pub(super) member: Option<ServerSettings>,
 }
 
 /// Parses an integer for clap, allowing underscores.
@@ -443,11 +436,11 @@ impl Settings {
     fn check_memory(&self, config: &mut Config) -> Result<(), ConfigError> {
         let memory_limit_bytes = match &self.memory_limit {
             Some(text) => Some(memory_limit(text).map_err(|why| bad("memory-limit (-m)", why))?),
-            None => self.parsed.memory_limit_bytes,
+            None => self.member.as_ref().and_then(|member| member.memory_limit_bytes),
         };
         let asked_item_size = match &self.max_item_size {
             Some(text) => Some(item_size(text).map_err(|why| bad("max-item-size (-I)", why))?),
-            None => self.parsed.item_size_max_bytes,
+            None => self.member.as_ref().and_then(|member| member.item_size_max_bytes),
         };
         config.memory_limit_bytes = memory_limit_bytes.unwrap_or(config.memory_limit_bytes);
         config.item_size_max_bytes = asked_item_size.unwrap_or(config.item_size_max_bytes);
@@ -544,8 +537,8 @@ impl Settings {
         }
         if let Some(text) = &self.drain_timeout {
             config.drain_timeout = amount::time(text).map_err(|why| bad("drain-timeout", why))?;
-        } else if let Some(timeout) = self.parsed.drain_timeout {
-            config.drain_timeout = timeout;
+        } else if let Some(member) = &self.member {
+            config.drain_timeout = member.drain_timeout;
         }
         Ok(())
     }
@@ -554,7 +547,7 @@ impl Settings {
     fn check_ttl_jitter(&self, config: &mut Config) -> Result<(), ConfigError> {
         if let Some(text) = &self.ttl_jitter {
             config.ttl_jitter.permille = jitter_share(text).map_err(|why| bad("ttl-jitter", why))?;
-        } else if let Some(permille) = self.parsed.ttl_jitter_permille {
+        } else if let Some(permille) = self.member.as_ref().and_then(|member| member.ttl_jitter_permille) {
             config.ttl_jitter.permille = permille;
         }
         if let Some(text) = &self.ttl_jitter_mode {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::sync::oneshot;
-use tracing::warn;
 
 pub use crate::admin::Reports;
 pub use crate::config::member::{MutualTls, ServerSettings};
@@ -33,13 +32,6 @@ pub fn is_first_hit(item: &Item<'_>) -> bool {
     item.reads() == 0
 }
 
-/// The checked configuration of a member's server.
-#[derive(Debug)]
-pub struct Line {
-    pub config: Config,
-    ignored: Vec<String>,
-}
-
 /// The server gets at most one part in this many of the open files. A router keeps the same part for its connections to
 /// servers.
 const FILES_PART: u64 = 4;
@@ -61,99 +53,86 @@ pub enum SavedItems {
     Flush,
 }
 
-impl Line {
-    /// `args` are the words of `--server-args`. Options that act on the whole process are refused.
-    pub fn new(settings: &ServerSettings, args: &[OsString]) -> Result<Self, String> {
-        let args = std::iter::once("cache-node".into()).chain(args.iter().cloned());
-        let invocation = parse_over(Some(settings), args).map_err(|error| error.to_string())?;
-        let Invocation::Run {
-            config,
-            detach,
+/// Returns the configuration of a member's server, and the options of memcached in it that have no effect. `args` are the
+/// words of `--server-args`. Options that act on the whole process are refused.
+pub fn config(settings: &ServerSettings, args: &[OsString]) -> Result<(Config, Vec<String>), String> {
+    let args = std::iter::once("cache-node".into()).chain(args.iter().cloned());
+    let invocation = parse_over(Some(settings), args).map_err(|error| error.to_string())?;
+    let Invocation::Run {
+        config,
+        detach,
+        ignored,
+    } = invocation
+    else {
+        return Err("an option prints an answer, and starts no server".to_owned());
+    };
+    let of_process = [
+        ("-d", detach != Detach::No),
+        ("-u", config.user.is_some()),
+        ("-P", config.pid_file.is_some()),
+        ("-k", config.lock_memory),
+        ("-r", config.core_dumps),
+    ];
+    match of_process.into_iter().find(|(_, is_given)| *is_given) {
+        Some((option, _)) => Err(format!(
+            "{option} would act on the whole process: leave it to the service manager"
+        )),
+        None => Ok((
+            Config {
+                is_member: true,
+                ..*config
+            },
             ignored,
-        } = invocation
-        else {
-            return Err("an option prints an answer, and starts no server".to_owned());
-        };
-        let of_process = [
-            ("-d", detach != Detach::No),
-            ("-u", config.user.is_some()),
-            ("-P", config.pid_file.is_some()),
-            ("-k", config.lock_memory),
-            ("-r", config.core_dumps),
-        ];
-        match of_process.into_iter().find(|(_, is_given)| *is_given) {
-            Some((option, _)) => Err(format!(
-                "{option} would act on the whole process: leave it to the service manager"
-            )),
-            None => Ok(Self {
-                config: Config {
-                    is_member: true,
-                    ..*config
-                },
-                ignored,
-            }),
-        }
+        )),
     }
+}
 
-    /// Takes the server's part of the memory limit and of the open files of the process, and leaves the rest to the router.
-    pub fn take_share(&mut self) -> Share {
-        let config = &mut self.config;
-        let limit = service::cgroup::memory_limit_bytes();
-        if limit.is_some_and(|limit| limit.saturating_sub(config.memory_limit_bytes) < AMPLE_BYTES) {
-            mapped::map_large_allocations();
-        }
-        if let Some(limit) = limit
-            && !config.has_connection_memory
-        {
-            let share = container::members_connection_bytes(limit, config.memory_limit_bytes, config.threads);
-            let share = share.max(2 * config.item_size_max_bytes);
-            config.connection_memory_bytes = config.connection_memory_bytes.min(share);
-        }
-        Share {
-            bytes: container::needed_bytes(
-                config.memory_limit_bytes,
-                config.connection_memory_bytes,
-                config.threads,
-            ),
-            files: net::raise_file_limit(config, FILES_PART),
-        }
+/// Takes the server's part of the memory limit and of the open files of the process, and leaves the rest to the router.
+pub fn take_share(config: &mut Config) -> Share {
+    let limit = service::cgroup::memory_limit_bytes();
+    if limit.is_some_and(|limit| limit.saturating_sub(config.memory_limit_bytes) < AMPLE_BYTES) {
+        mapped::map_large_allocations();
     }
+    if let Some(limit) = limit
+        && !config.has_connection_memory
+    {
+        let share = container::members_connection_bytes(limit, config.memory_limit_bytes, config.threads);
+        let share = share.max(2 * config.item_size_max_bytes);
+        config.connection_memory_bytes = config.connection_memory_bytes.min(share);
+    }
+    Share {
+        bytes: container::needed_bytes(
+            config.memory_limit_bytes,
+            config.connection_memory_bytes,
+            config.threads,
+        ),
+        files: net::raise_file_limit(config, FILES_PART),
+    }
+}
 
-    /// Lets so many threads [connect](Started::connect) without a socket.
-    pub const fn allow_callers(&mut self, threads: usize) {
-        self.config.callers = threads;
+/// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
+pub fn start(config: Config, saved: SavedItems) -> Result<Started, StartError> {
+    let mut bound = net::bind(config, || Ok(()))?;
+    let node = Arc::clone(&bound.node);
+    if saved == SavedItems::Flush {
+        let now = node.store.seconds(node.now());
+        node.store.flush(now, now);
     }
-
-    /// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
-    pub fn start(self, saved: SavedItems) -> Result<Started, StartError> {
-        if !self.ignored.is_empty() {
-            warn!(
-                flags = self.ignored.join(", "),
-                "these memcached options have no effect in Hearth"
-            );
-        }
-        let mut bound = net::bind(self.config, || Ok(()))?;
-        let node = Arc::clone(&bound.node);
-        if saved == SavedItems::Flush {
-            let now = node.store.seconds(node.now());
-            node.store.flush(now, now);
-        }
-        let reports = bound.reports.insert(Reports::new(&node)).clone();
-        let address = bound.addresses.first().copied();
-        let (stop, stopped) = oneshot::channel::<()>();
-        let serve = move || {
-            let stop = || async { drop(stopped.await) };
-            Ok(net::serve(bound, |_| {}, stop, std::future::pending)?.save()?)
-        };
-        let thread = std::thread::Builder::new().name("cache-node".to_owned());
-        let thread = (thread.spawn(serve)).map_err(|error| StartError::system("start a thread", error))?;
-        Ok(Started {
-            address,
-            reports,
-            stop,
-            thread,
-        })
-    }
+    let reports = bound.reports.insert(Reports::new(&node)).clone();
+    let address = bound.addresses.first().copied();
+    let (stop, stopped) = oneshot::channel::<()>();
+    let serve = move || {
+        let stop = || async { drop(stopped.await) };
+        Ok(net::serve(bound, |_| {}, stop, std::future::pending)?.save()?)
+    };
+    let thread = std::thread::Builder::new().name("cache-node".to_owned());
+    let thread = (thread.spawn(serve)).map_err(|error| StartError::system("start a thread", error))?;
+    Ok(Started {
+        address,
+        reports,
+        stop,
+        thread,
+    })
 }
 
 /// A running server.

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 
 use super::peers::{ask_all, others};
 use super::{Admin, answer};
-use crate::args::OwnServer;
+use crate::upstream::own_server::OwnServer;
 
 /// What a server holds. Its prefixes are kinds of keys, which show no part of a single key.
 #[derive(Debug, Default, Deserialize)]

@@ -1,14 +1,6 @@
 //! The value of `--advertise`.
 
-/// What `config get cluster` lists.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Advertise {
-    /// This router, and the others of its cluster.
-    Routers,
-    Servers,
-    /// These addresses, each as `HOST:PORT`.
-    Addresses(Vec<String>),
-}
+use crate::settings::Advertise;
 
 pub(super) fn advertise(text: &str) -> Result<Advertise, String> {
     let address = |address: &str| {

@@ -2,27 +2,12 @@
 
 use std::ffi::OsString;
 
-use clap::FromArgMatches as _;
 use clap::parser::ValueSource;
+use clap::{FromArgMatches as _, Id};
 use service::logins::without_login;
 
-use super::member_settings::RouterSettings;
-use super::{Options, command, mcrouter, values};
-
-/// Where a router's state directory comes from, or why it has none.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum StateSource {
-    /// `--state`.
-    Given,
-    #[default]
-    Default,
-    /// The router has port 0 or embedded nodes, or is a part of another program. No process continues its work.
-    Throwaway,
-    /// `--asynclog-disable`.
-    Disabled,
-    /// The default directory cannot be used, for this reason.
-    Unusable(String),
-}
+use super::{ClientPort, Options, command, mcrouter, values};
+use crate::settings::StateSource;
 
 impl Options {
     /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
@@ -34,7 +19,7 @@ impl Options {
         I: IntoIterator<Item = T>,
         T: Into<OsString> + Clone,
     {
-        Self::read_over(None, args.into_iter().map(Into::into))
+        Self::default().overridden_by(args.into_iter().map(Into::into))
     }
 
     /// The options for a router inside another program. All values count as given, because the program may have set
@@ -52,42 +37,49 @@ impl Options {
         }
     }
 
-    /// Like [`Self::read`]. The settings of a `member` hold for the options that `args` leave out.
-    pub(crate) fn read_over(
-        member: Option<RouterSettings>,
-        args: impl Iterator<Item = OsString>,
-    ) -> Result<Self, clap::Error> {
-        let args = service::arguments::normalize_with(command(), args, mcrouter::takes_value);
-        Self::read_words(member, args.clone()).map_err(|error| error_without_logins(&args, error))
+    /// Sets the port for clients without TLS.
+    pub const fn set_port(&mut self, port: ClientPort) {
+        (self.port, self.is_port_off) = match port {
+            ClientPort::Number(port) => (port, false),
+            ClientPort::Off => (0, true),
+        };
     }
 
-    fn read_words(member: Option<RouterSettings>, mut args: Vec<OsString>) -> Result<Self, clap::Error> {
+    /// Like [`Self::read`], but the options that `args` leave out keep their values.
+    pub(crate) fn overridden_by(self, args: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
+        let args = service::arguments::normalize_with(command(), args, mcrouter::takes_value);
+        self.read_words(args.clone())
+            .map_err(|error| error_without_logins(&args, error))
+    }
+
+    fn read_words(self, mut args: Vec<OsString>) -> Result<Self, clap::Error> {
+        let mut options = self;
         let mut translated = mcrouter::McrouterArgs::default();
         let words = args.iter().skip(1).map(|arg| arg.to_str().map(str::to_owned));
         // Only paths can be invalid UTF-8. mcrouter's options are always UTF-8.
         if let Some(words) = words.collect::<Option<Vec<String>>>() {
             translated = mcrouter::translate(words)
                 .map_err(|why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, why))?;
-            if member.as_ref().is_some_and(|member| member.tls_cert.is_some()) {
+            if options.tls_cert.is_some() {
                 translated.keep_certificate_for_clients();
             }
             args.truncate(1);
             args.extend(translated.args.iter().map(OsString::from));
         }
-        let matches = command().try_get_matches_from(args)?;
-        let mut options = Self::from_arg_matches(&matches)?;
+        let mut given = command().try_get_matches_from(args)?;
+        let is_default =
+            |option: &&Id| given.value_source(option.as_str()) == Some(ValueSource::DefaultValue);
+        let left_out = Vec::from_iter(given.ids().filter(is_default).cloned());
+        for option in &left_out {
+            given
+                .try_clear_id(option.as_str())
+                .expect("the option has a value");
+        }
+        options.update_from_arg_matches(&given)?;
         options.notes = translated.notes;
         options.first_probe_after = translated.first_probe_after;
-        if let Some(member) = member {
-            member.fill(&mut options, &matches);
-        }
-        if matches
-            .get_raw("port")
-            .into_iter()
-            .flatten()
-            .any(|port| port.to_str().is_some_and(values::is_off))
-        {
-            options.is_port_off = true;
+        if let Some(mut ports) = given.get_raw("port") {
+            options.is_port_off = ports.any(|port| port.to_str().is_some_and(values::is_off));
         }
         for list in [
             &mut options.sharded,
@@ -109,10 +101,9 @@ impl Options {
         } else {
             StateSource::Default
         };
-        let is_default = |option| matches.value_source(option) == Some(ValueSource::DefaultValue);
-        options.has_default_timeout = is_default("server_timeout");
-        options.has_default_tko = is_default("timeouts_until_tko");
-        options.has_default_partition = is_default("on_partition");
+        options.has_default_timeout = !given.contains_id("server_timeout");
+        options.has_default_tko = !given.contains_id("timeouts_until_tko");
+        options.has_default_partition = !given.contains_id("on_partition");
         Ok(options)
     }
 }
@@ -127,6 +118,6 @@ fn error_without_logins(args: &[OsString], error: clap::Error) -> clap::Error {
     if hidden == args {
         return error;
     }
-    let again = Options::read_words(None, hidden).err();
+    let again = Options::default().read_words(hidden).err();
     again.unwrap_or_else(|| clap::Error::new(error.kind()))
 }

@@ -8,42 +8,35 @@ pub(crate) mod log;
 mod logins;
 mod mcrouter;
 mod member;
-mod member_settings;
 mod values;
 pub(crate) mod warnings;
-mod zone;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use advertise::Advertise;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
-pub(crate) use command_line::StateSource;
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
 pub(crate) use member::Host;
-pub use member::OwnServer;
-pub use member_settings::{ClientPort, RouterSettings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};
 use servers::tls::{ClientFiles, ServerFiles, Tls, TlsError};
 use service::amount;
+pub use values::ClientPort;
 use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };
-pub use zone::OwnZone;
+
+use crate::route::config::zone::OwnZone;
+use crate::settings::{Advertise, StateSource};
 
 /// The default port of DNS servers.
 pub(crate) const DNS_PORT: u16 = 53;
-/// Maximum number of connections from one worker to one server.
-pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// The default of `--conn-limit`.
 pub(crate) const CLIENTS_BY_DEFAULT: usize = 65_536;
-/// The most copies that a pool keeps of each key.
-pub(crate) const REPLICAS_MAX: usize = 16;
 
 /// The section headings of `--help`, in the order in which they appear.
 mod heading {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use service::amount;
 
-use super::{CONNECTIONS_MAX, DNS_PORT, REPLICAS_MAX};
+use super::DNS_PORT;
+use crate::route::config::pool_settings::{CONNECTIONS_MAX, REPLICAS_MAX};
 
 /// Maximum number of worker threads. A larger number was probably meant for mcrouter's `-t`, which is a
 /// timeout.
@@ -98,6 +99,25 @@ pub(super) fn limit(text: &str) -> Result<Duration, String> {
     match is_off(text) {
         true => Ok(Duration::MAX),
         false => amount::time(text).map_err(|why| why.to_string()),
+    }
+}
+
+/// The value of `-p`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientPort {
+    Number(u16),
+    /// Clients must use TLS or a Unix socket.
+    Off,
+}
+
+impl std::str::FromStr for ClientPort {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if is_off(text) {
+            return Ok(Self::Off);
+        }
+        port(text).map(Self::Number)
     }
 }
 

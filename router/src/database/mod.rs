@@ -44,7 +44,6 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::args::Options;
 pub(crate) use deletes::Connect;
 
 use database_log::batch::{Batch, Stage};
@@ -161,29 +160,35 @@ pub(crate) struct Database {
     pub positions: Option<Arc<Positions>>,
 }
 
+/// The settings of invalidation by database changes.
+pub(crate) struct Setup {
+    pub rules_file: PathBuf,
+    /// The database whose log the router follows.
+    pub url: Option<String>,
+    /// The certificate authorities for a URL that names none.
+    pub authorities: Option<PathBuf>,
+    /// Poll interval for the rules. `None` turns polling off.
+    pub poll: Option<Duration>,
+    pub state: Option<PathBuf>,
+}
+
 impl Database {
-    /// Sets up invalidation by database changes from the options. Returns `None` without
-    /// `--invalidation-rules`.
+    /// Reads the rules, and checks the URL.
     pub(crate) fn new(
-        options: &Options,
+        setup: Setup,
         positions: Option<Arc<Positions>>,
         markers: Arc<Markers>,
-    ) -> Result<Option<Arc<Self>>, DatabaseError> {
-        let Some(path) = options.invalidation_rules.clone() else {
-            return Ok(None);
-        };
-        if options.allow_only_gets {
-            return Err(DatabaseError::OnlyGets);
-        }
+    ) -> Result<Arc<Self>, DatabaseError> {
+        let path = setup.rules_file;
         let rules = Rules::read(&path).map_err(|source| DatabaseError::Rules {
             path: path.clone(),
             source,
         })?;
         let parse = |url: &String| {
             let url = DatabaseUrl::parse(url, |name| std::env::var(name).ok())?;
-            url.with_authorities(options.tls_ca.as_ref())
+            url.with_authorities(setup.authorities.as_ref())
         };
-        let url = options.database.as_ref().map(parse).transpose();
+        let url = setup.url.as_ref().map(parse).transpose();
         let (orders, deletes) = mpsc::channel(ORDERS_MAX);
         let (table_orders, tables) = mpsc::channel(TABLES_MAX);
         let rules = Arc::new(rules);
@@ -193,8 +198,8 @@ impl Database {
             rules: ArcSwap::new(rules),
             markers,
             rules_error: Mutex::default(),
-            poll: (!options.disable_reload_configs).then_some(options.config_poll),
-            state: options.spool.clone(),
+            poll: setup.poll,
+            state: setup.state,
             directory: OnceLock::new(),
             room: Arc::new(Semaphore::new(DELETES_MAX)),
             orders,
@@ -211,7 +216,7 @@ impl Database {
             positions,
         };
         database.inherit_delay();
-        Ok(Some(Arc::new(database)))
+        Ok(Arc::new(database))
     }
 
     /// Runs until `open`, which connects to a worker, reports that the router accepts no more requests. The

@@ -7,80 +7,66 @@ use std::sync::{Arc, OnceLock};
 pub use decisions::role::Security;
 pub use servers::stream::Stream;
 
-pub use crate::args::{ClientPort, OwnServer, RouterSettings};
 use crate::args::{Host, Options, hints};
-pub use crate::member::{Ending, Identity, OpenServer, SavedItems, Wishes};
+pub use crate::member::{Ending, Identity, OpenServer, RouterStart, SavedItems, Wishes};
 pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
 use crate::startup;
 use crate::startup::running::{Running, Signals};
+pub use crate::upstream::own_server::OwnServer;
 
-/// The options of a member's router.
-#[derive(Debug)]
-pub struct Line(Options);
+/// Applies the words of `--router-args` to the options that `hearth serve` has chosen.
+pub fn overridden(options: Options, args: &[OsString]) -> Result<Options, String> {
+    let args = std::iter::once("router".into()).chain(args.iter().cloned());
+    options
+        .overridden_by(args)
+        .map_err(|error| hints::explain(&error))
+}
 
-impl Line {
-    /// `args` are the words of `--router-args`.
-    pub fn new(settings: RouterSettings, args: &[OsString]) -> Result<Self, String> {
-        let args = std::iter::once("router".into()).chain(args.iter().cloned());
-        Options::read_over(Some(settings), args)
-            .map(Self)
-            .map_err(|error| hints::explain(&error))
-    }
+/// The number of worker threads.
+pub fn threads(options: &Options) -> usize {
+    startup::workers::count(options)
+}
 
-    pub const fn options(&self) -> &Options {
-        &self.0
-    }
+/// Starts the log of the whole process.
+pub fn log_to_stderr(options: &Options) -> Result<(), String> {
+    super::log_to_stderr(options.log_format)
+}
 
-    pub const fn options_mut(&mut self) -> &mut Options {
-        &mut self.0
-    }
+/// Checks the configuration, and the files that the options name.
+pub fn check(options: &Options) -> Result<(), String> {
+    (startup::configuration(options).map(drop)).map_err(|error| error.to_string())
+}
 
-    /// The number of worker threads.
-    pub fn threads(&self) -> usize {
-        startup::workers::count(&self.0)
-    }
+/// Lowers the limit of clients, with a warning, unless the process can open `other_files` beside theirs.
+pub fn leave_files(options: &mut Options, other_files: u64) {
+    startup::sockets::raise_file_limit(options, other_files)();
+}
 
-    /// Starts the log of the whole process.
-    pub fn log_to_stderr(&self) -> Result<(), String> {
-        super::log_to_stderr(self.0.log_format)
-    }
+/// Closes the kept sockets that these options do not use. Returns the addresses for clients that must be free.
+pub fn close_unused(options: &Options, kept: &mut KeptSockets, ports: &Ports) -> Vec<SocketAddr> {
+    startup::member_sockets::close_unused(kept, options, &ports.clients)
+}
 
-    /// Checks the configuration, and the files that the options name.
-    pub fn check(&self) -> Result<(), String> {
-        (startup::configuration(&self.0).map(drop)).map_err(|error| error.to_string())
-    }
-
-    /// Lowers the limit of clients, with a warning, unless the process can open `other_files` beside theirs.
-    pub fn leave_files(&mut self, other_files: u64) {
-        startup::sockets::raise_file_limit(&mut self.0, other_files)();
-    }
-
-    /// Closes the kept sockets that these options do not use. Returns the addresses for clients that must be free.
-    pub fn close_unused(&self, kept: &mut KeptSockets, ports: &Ports) -> Vec<SocketAddr> {
-        startup::member_sockets::close_unused(kept, &self.0, &ports.clients)
-    }
-
-    /// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
-    pub fn start(
-        mut self,
-        identity: Identity,
-        ports: Ports,
-        kept: KeptSockets,
-        other_bytes: u64,
-    ) -> Result<Started, String> {
-        self.0.host = Some(Host {
-            presence: identity.presence.clone(),
-            own_server: identity.own_server.clone(),
-            clients: ports.clients,
-            local_admin: ports.local_admin,
-            other_bytes,
-        });
-        let ending = Arc::clone(&identity.ending);
-        let running = startup::start(self.0, Signals::Obey, Some((identity, kept)))
-            .map_err(|error| error.to_string())?;
-        report_ready();
-        Ok(Started(running, ending))
-    }
+/// Starts the router, which obeys the signals of the process. It waits a few seconds for its coordinator.
+pub fn start(
+    mut options: Options,
+    identity: Identity,
+    ports: Ports,
+    kept: KeptSockets,
+    other_bytes: u64,
+) -> Result<Started, String> {
+    options.host = Some(Host {
+        presence: identity.presence.clone(),
+        own_server: identity.own_server.clone(),
+        clients: ports.clients,
+        local_admin: ports.local_admin,
+        other_bytes,
+    });
+    let ending = Arc::clone(&identity.ending);
+    let running =
+        startup::start(options, Signals::Obey, Some((identity, kept))).map_err(|error| error.to_string())?;
+    report_ready();
+    Ok(Started(running, ending))
 }
 
 /// Where a member's router listens, besides its admin address.

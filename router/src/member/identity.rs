@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::neighbours::Surveyor;
 use super::saved::Saved;
-use crate::args::{Coordinator, Options, OwnServer};
+use crate::upstream::own_server::OwnServer;
 
 /// The only pool of a member.
 pub(super) const POOL: &str = "main";
@@ -101,6 +101,18 @@ pub(super) fn addresses_of(join: &[Entry]) -> Vec<String> {
         .flat_map(|entry| &entry.addresses)
         .map(ToString::to_string)
         .collect()
+}
+
+/// What a member's identity decides about its router.
+#[derive(Debug)]
+pub struct RouterStart {
+    /// The admin addresses at which it looks for the coordinator. `None` for a member that is alone.
+    pub members: Option<Vec<String>>,
+    pub admin: SocketAddr,
+    pub state: PathBuf,
+    pub replicas: usize,
+    /// The pool. It counts only if this member is alone or founds the cluster.
+    pub servers: Vec<String>,
 }
 
 impl Identity {
@@ -218,17 +230,13 @@ impl Identity {
         });
     }
 
-    /// Gives the router its state directory, its way to the cluster and its pool. The pool's list counts only if this
-    /// member is alone or founds the cluster. One without a server takes that of the cluster, and waits until there is one.
-    pub async fn configure(&self, options: &mut Options) {
+    /// What the router of this member starts with. A member without a server takes the servers of the cluster, and waits
+    /// until there is one.
+    pub async fn router_start(&self) -> RouterStart {
         let is_alone = self.wishes.join.is_empty();
         let mut named = addresses_of(&self.join);
         named.push(self.admin.to_string());
-        options.coordinator = (!is_alone).then(|| Coordinator::Router(named.join(",")));
-        options.admin = Some(self.admin.to_string());
-        options.spool = Some(self.router_state(is_alone));
-        options.copies = if is_alone { 1 } else { self.wishes.replicas };
-        options.sharded = match self.own().server {
+        let servers = match self.own().server {
             Some(server) => vec![server.entry()],
             None => {
                 let tls = if self.wishes.security.tls {
@@ -244,9 +252,16 @@ impl Identity {
                 )
             }
         };
+        RouterStart {
+            members: (!is_alone).then_some(named),
+            admin: self.admin,
+            state: self.router_state(is_alone),
+            replicas: if is_alone { 1 } else { self.wishes.replicas },
+            servers,
+        }
     }
 
-    /// Whether [`configure`](Self::configure) would have to wait for a cluster.
+    /// Whether [`router_start`](Self::router_start) would have to wait for a cluster.
     pub async fn lacks_servers(&self) -> bool {
         self.own().server.is_none() && self.find_servers().await.is_err()
     }

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use super::identity::{Identity, POOL, addresses_of};
 use super::neighbours::Surveyor;
 use super::pauses::Pauses;
-use crate::args::OwnServer;
 use crate::control::Control;
 use crate::shared::Shared;
+use crate::upstream::own_server::OwnServer;
 
 /// A running member.
 pub(crate) struct Membership {

@@ -21,7 +21,7 @@ mod succession;
 
 mod keeper;
 
-pub use identity::{Ending, Identity, OpenServer, SavedItems, Wishes};
+pub use identity::{Ending, Identity, OpenServer, RouterStart, SavedItems, Wishes};
 pub(crate) use membership::Membership;
 #[cfg(test)]
 pub(crate) use neighbours::{Neighbours, Surveyor};

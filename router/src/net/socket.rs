@@ -13,7 +13,7 @@ use servers::tls::Session;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// A member's [connection to its own server](crate::args::OwnServer::connect).
+/// A member's [connection to its own server](crate::upstream::own_server::OwnServer::connect).
 pub(crate) struct Link(pub Box<dyn Stream>);
 
 impl std::fmt::Debug for Link {

@@ -13,7 +13,7 @@ use servers::stream::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::cache_server::Running;
-use crate::args::OwnServer;
+use crate::upstream::own_server::OwnServer;
 
 thread_local! {
     /// The servers of the members that have started. A link must be `Send`, so it can keep only a position in this list.

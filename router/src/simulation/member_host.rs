@@ -19,9 +19,10 @@ use tokio::time::timeout;
 use super::cache_server::CacheServer;
 use super::coordinator::{self, Calls};
 use super::link::Neighbour;
-use crate::args::{Host, Options, OwnZone};
+use crate::args::{Host, Options};
 use crate::member::{Identity, Neighbours, SavedItems, Surveyor, Wishes};
 use crate::role::{Role, Seal};
+use crate::route::config::zone::OwnZone;
 
 const SERVER_PORT: u16 = 11212;
 
@@ -86,7 +87,7 @@ impl MemberStart {
         }));
         options.config = None;
         options.zone = Some(OwnZone::Named(self.name));
-        identity.configure(options).await;
+        options.start_as(identity.router_start().await);
         options.has_default_partition = true;
         let neighbour = Neighbour::new((ip, SERVER_PORT).into());
         options.host = Some(Host {

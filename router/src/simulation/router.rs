@@ -353,7 +353,9 @@ fn options(start: &Start, machine: Machine) -> Options {
             true => args::Coordinator::Own,
             false => args::Coordinator::Router(format!("{}:{}", keeper.address(), coordinator::PORT)),
         }),
-        zone: cluster.zone_of(&machine.name()).map(args::OwnZone::Named),
+        zone: cluster
+            .zone_of(&machine.name())
+            .map(crate::route::config::zone::OwnZone::Named),
         on_partition: cluster.on_partition,
         server_timeout: cluster.server_timeout,
         lost_router_after: cluster.router_dead_after,

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use super::cluster::Coordination;
 use super::error::StartError;
-use super::{cluster, configuration};
+use super::{cluster, configuration, settings};
 use crate::args::Options;
 use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
 use crate::database::Database;
@@ -66,9 +66,9 @@ impl Checked {
         nodes: &[Handle],
         disk: &Disk,
     ) -> Result<Self, StartError> {
-        let settings = Arc::new(Settings::new(options, threads, options.load_tls()?));
-        let live = LiveState::new(options, &settings.tls);
-        let database = Database::new(options, live.positions.clone(), Arc::clone(&live.markers))?;
+        let settings = Arc::new(settings::settings(options, threads, options.load_tls()?));
+        let live = settings::live_state(options, &settings.tls);
+        let database = settings::database(options, &live)?;
         let users = users(options)?;
         let etcd = cluster::etcd(options, &settings.tls)?;
         let names = cluster::resolver(options, &live, etcd.clone())?;

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use cache_node::embedded::Handle;
 use discovery::Resolver;
 use host::disk::Disk;
-use serde_json::Value;
+use serde_json::{Value, json};
 use servers::clock;
 use tracing::error;
 
 use super::error::StartError;
+use super::settings;
 use crate::args::Options;
 use crate::control::Saved;
 use crate::route::config::check::ConfigError;
 use crate::route::config::live_state::LiveState;
-use crate::route::tree as config;
 use crate::route::tree::Config;
 use crate::settings::Settings;
 use crate::shared::ConfigStatus;
@@ -63,10 +63,30 @@ fn origin(options: &Options, settings: &Settings, embedded: &[String]) -> Result
         .find(|servers| !servers.is_empty())
         .ok_or(StartError::NothingToDo)?;
     Ok(ConfigOrigin {
-        source: config::from_servers(options, servers),
+        source: from_servers(options, servers),
         file: None,
         files: None,
     })
+}
+
+/// Builds the configuration document for a server list given on the command line.
+fn from_servers(options: &Options, servers: &[String]) -> Value {
+    if options.replicated.is_empty() {
+        let hash = match options.hash_skip_prefix.as_deref() {
+            Some(prefix) => json!({"hash_func": options.hash, "skip_prefix": prefix}),
+            None => json!(options.hash),
+        };
+        let mut pool = json!({"servers": servers, "hash": hash});
+        if options.copies > 1 {
+            pool["copies"] = json!(options.copies);
+        }
+        json!({"pools": {"main": pool}, "route": "PoolRoute|main"})
+    } else {
+        json!({
+            "pools": {"main": {"servers": servers}},
+            "route": "ReplicatedPoolRoute|main",
+        })
+    }
 }
 
 /// The last valid configuration from the state directory, for a start with an invalid file.
@@ -93,9 +113,9 @@ pub(super) fn check(options: &Options) -> Result<Config, StartError> {
     let embedded: Vec<String> = (1..=options.embedded.unwrap_or(0))
         .map(|number| format!("node{number}=127.0.0.1:{number}"))
         .collect();
-    let settings = Settings::new(&options.clone().for_embedding(), 1, options.load_tls()?);
+    let settings = settings::settings(&options.clone().for_embedding(), 1, options.load_tls()?);
     let origin = origin(options, &settings, &embedded)?;
-    let live = LiveState::new(options, &settings.tls);
+    let live = settings::live_state(options, &settings.tls);
     Config::check(origin.source, &settings.defaults, &live, 1)
         .map_err(|error| place(error, origin.file.as_ref()).into())
 }
@@ -166,4 +186,42 @@ pub(super) fn find(
         apply_error: None,
     };
     Ok((origin, config, status))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::args::Options;
+    use crate::route::tree::explain::explain;
+
+    #[test]
+    fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
+        let servers = (1..=5)
+            .map(|host| format!("10.0.0.{host}:11211"))
+            .collect::<Vec<_>>();
+        let listed = servers.join(",");
+        let line = [
+            "router",
+            "--sharded",
+            &listed,
+            "--hash",
+            "pymemcache",
+            "--hash-skip-prefix",
+            "app:",
+        ];
+        let options = Options::read(line).expect("a good line");
+        let config = super::check(&options).expect("good");
+        // The expected servers come from `pymemcache-five` in `crates/placement/src/hash/vectors/clients.jsonl`.
+        for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
+            for key in [key.to_owned(), format!("app:{key}")] {
+                let explained = explain(&config, "get", &key).expect("told");
+                let owner = format!("server: {}\n", servers[server]);
+                assert!(explained.ends_with(&owner), "{key}: {explained}");
+            }
+        }
+        let other = config.definition.clone().with_hash("main", "dalli".to_owned());
+        assert_eq!(
+            other.to_json()["pools"]["main"]["hash"],
+            serde_json::json!({"hash_func": "dalli", "skip_prefix": "app:"})
+        );
+    }
 }

@@ -9,9 +9,10 @@ use tokio::sync::watch;
 
 use super::error::StartError;
 use super::running::{LedgerThread, Vital};
-use crate::args::{Coordinator, Options, StateSource};
+use crate::args::{Coordinator, Options};
 use crate::role::Role;
 use crate::settings::Settings;
+use crate::settings::StateSource;
 
 /// Opens the ledger of pending deletes. With a state directory, it locks the directory and loads the saved entries.
 /// In a cluster, a directory that comes from another `home` gets a new router id.

@@ -12,6 +12,7 @@ pub(crate) mod ledger;
 pub(crate) mod member_sockets;
 mod own_address;
 pub(crate) mod running;
+pub(crate) mod settings;
 pub(crate) mod sockets;
 pub(crate) mod state;
 pub(crate) mod takeover;

@@ -9,10 +9,11 @@ use tracing::{error, info, warn};
 use super::default_state::{self, DefaultState, Places};
 use super::error::StartError;
 use super::{configuration, takeover};
-use crate::args::{Options, StateSource};
+use crate::args::Options;
 use crate::control::Saved;
 use crate::net::inherited::Inherited;
 use crate::route::tree::Config;
+use crate::settings::StateSource;
 
 /// Puts the default directory into `line`, if that asks for one. Its previous router may still be running.
 pub(super) fn choose(options: &mut Options, sockets: &Inherited) -> Option<DefaultState> {

@@ -10,7 +10,6 @@ use servers::clock;
 use servers::health::ServerState;
 use service::histogram::Totals;
 
-use crate::args::FlushPolicy;
 use crate::counters::recent::Average;
 use crate::counters::{ConnectionCounters, ServerCounters, WORKER_COUNTERS, WorkerCounters};
 use crate::route::tree::Config;
@@ -356,7 +355,7 @@ pub(crate) fn settings(shared: &Shared) -> Stats {
         "verbosity" = 0;
         "binding_protocol" = "auto-negotiate";
         "lru_crawler" = "no";
-        "flush_enabled" = if settings.flush == FlushPolicy::Broadcast { "yes" } else { "no" };
+        "flush_enabled" = if settings.flush_enabled { "yes" } else { "no" };
     }
     // Clients expect exactly three words in a STAT line, so an empty setting is shown as NULL, as memcached
     // does.

@@ -7,7 +7,6 @@ use coordination::etcd::Login;
 use service::admin::Token;
 
 use crate::args::Options;
-use crate::database::Database;
 use crate::route::pool::checked::PoolView;
 use crate::route::tree::Config;
 use crate::startup;
@@ -60,7 +59,7 @@ fn check_places(options: &Options) -> Result<(), String> {
             Token::new(file).map_err(|error| format!("{flag}: {error}"))?;
         }
     }
-    Database::new(options, None, Default::default()).map_err(|error| error.to_string())?;
+    startup::settings::database(options, &Default::default()).map_err(|error| error.to_string())?;
     if let Some(file) = &options.coordinator_login {
         Login::read(file).map_err(|error| {
             format!(

@@ -12,6 +12,7 @@ mod late;
 mod late_adds;
 mod late_replies;
 pub(crate) mod open;
+pub(crate) mod own_server;
 pub(crate) mod queue;
 mod receive;
 mod second_tries;

@@ -10,9 +10,9 @@ use servers::server::{Address, Server};
 use servers::tls::Tls;
 use tokio::net::UnixStream;
 
-use crate::args::OwnServer;
 use crate::net::socket::{Link, Socket};
 use crate::timeouts::RESEND_AFTER_TIMEOUT;
+use crate::upstream::own_server::OwnServer;
 
 /// How long the machine of `server` may leave a request unacknowledged.
 pub(super) fn unacknowledged_max(server: &Server) -> Duration {

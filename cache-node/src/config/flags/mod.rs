@@ -17,6 +17,7 @@ use foreign::{MemcachedNames, PathOption};
 mod extended;
 mod file;
 mod foreign;
+mod member;
 mod syntax;
 
 /// The action that the command line requests.

@@ -23,7 +23,6 @@ use servers::server::{Address, Listed, Source, unpinned};
 use tracing::{info, warn};
 
 use super::state::Driver;
-use crate::args::OwnZone;
 use crate::control::builder::expect_same_hashes;
 use crate::control::clean_ups::{Share, Shares, StaleKeys};
 use crate::control::error::ChangeError;
@@ -31,6 +30,7 @@ use crate::control::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, 
 use crate::control::resize_log;
 use crate::control::saved::{Saved, SavedRecord};
 use crate::control::workers::SwitchMode;
+use crate::route::config::zone::OwnZone;
 use crate::route::tree::{Config, NAMES_TIMEOUT};
 use crate::shared::Shared;
 

@@ -7,7 +7,7 @@ use servers::tls::ServerTls;
 
 use super::big_values::BigValues;
 use super::timeouts::LocalityTimeouts;
-use crate::args::OwnZone;
+use crate::route::config::zone::OwnZone;
 
 /// The settings that apply where the configuration file says nothing else.
 #[derive(Debug, Clone)]

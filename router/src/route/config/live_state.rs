@@ -13,7 +13,6 @@ use servers::health::eject::Ejected;
 use servers::server::unpinned;
 use servers::tls::Tls;
 
-use crate::args::Options;
 use crate::database::markers::Markers;
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::replicas::filling::Filling;
@@ -69,18 +68,6 @@ pub(crate) struct LiveState {
 }
 
 impl LiveState {
-    /// The state of a router that has just started.
-    pub(crate) fn new(options: &Options, tls: &Tls) -> Self {
-        let serve_stale = Some(options.serve_stale).filter(|time| !time.is_zero());
-        Self {
-            secure: tls.clone(),
-            guards: Guards::new(options.protect_database, serve_stale),
-            has_invalidation_rules: options.invalidation_rules.is_some(),
-            positions: options.database.as_ref().map(|_| Arc::default()),
-            ..Self::default()
-        }
-    }
-
     /// Where the router connects for the valid `HOST:PORT` in `address`.
     pub(crate) fn resolve(&self, address: &str) -> Vec<SocketAddr> {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();

@@ -13,3 +13,4 @@ mod read_servers;
 pub(crate) mod regions;
 pub(crate) mod routing_prefix;
 pub(crate) mod timeouts;
+pub(crate) mod zone;

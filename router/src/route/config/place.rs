@@ -8,7 +8,7 @@ use placement::transition::Phase;
 use servers::server::Server;
 
 use super::check::Checker;
-use crate::args::OwnZone;
+use crate::route::config::zone::OwnZone;
 use crate::route::engine::{Built, Effect};
 use crate::route::pool::checked::Pool;
 use crate::route::pool::hash::bucket::Buckets;

@@ -6,10 +6,14 @@ use std::path::PathBuf;
 use serde_json::Value;
 use servers::server::{FailureReply, SetErrors};
 
-use crate::args::{CONNECTIONS_MAX, REPLICAS_MAX};
 use crate::route::engine::{Blueprint, FailureDomain};
 use crate::route::pool::amounts::{Count, TimeOrOff, Timeout};
 use crate::route::pool::hash::settings::HashSettings;
+
+/// Maximum number of connections from one worker to one server.
+pub(crate) const CONNECTIONS_MAX: usize = 64;
+/// The most copies that a pool keeps of each key.
+pub(crate) const REPLICAS_MAX: usize = 16;
 
 /// A named list of servers with their settings. With `inherit`, the pool uses the settings of another pool where it
 /// has none.

@@ -13,7 +13,7 @@ use super::check::{Checker, HANDLE};
 use super::pool_settings::{Domain, PoolSettings};
 use super::read;
 use super::read_servers::{Listing, PoolDefaults, Servers};
-use crate::args::OwnZone;
+use crate::route::config::zone::OwnZone;
 use crate::route::pool::amounts::Timeout;
 use crate::route::pool::checked::Pool;
 use crate::route::pool::hash::settings::weights;

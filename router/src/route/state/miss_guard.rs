@@ -15,7 +15,6 @@ use servers::server::FailureReply;
 
 use super::last_values::LastValues;
 use super::lease_settings::MissLimit;
-use crate::args::ProtectDatabase;
 use crate::route::engine::task::RemoteWaker;
 
 /// The number of requests that [`Waited`] remembers.
@@ -31,13 +30,8 @@ pub(crate) struct Guards {
 }
 
 impl Guards {
-    /// Creates the limiters of concurrent misses from the router's command line options.
-    pub(crate) fn new(protects: ProtectDatabase, serve_stale: Option<Duration>) -> Arc<Self> {
-        let overload = match protects {
-            ProtectDatabase::Off if serve_stale.is_none() => None,
-            ProtectDatabase::Off | ProtectDatabase::Miss => Some(FailureReply::Miss),
-            ProtectDatabase::Error => Some(FailureReply::Error),
-        };
+    /// With `overload`, one limit applies to all routes together, and a miss beyond it gets that reply.
+    pub(crate) fn new(overload: Option<FailureReply>, serve_stale: Option<Duration>) -> Arc<Self> {
         Arc::new(Self {
             of_all_routes: overload.map(|overload| MissLimit::with(overload, serve_stale)),
             ..Self::default()

@@ -21,7 +21,7 @@ use discovery::Resolver;
 use discovery::table::Query;
 use invalidation::{Recipients, Region, ReplicatedPool};
 use placement::Topology;
-use serde_json::{Value, json};
+use serde_json::Value;
 use servers::clock;
 use servers::server::{Address, Server};
 use tracing::warn;
@@ -34,7 +34,6 @@ use super::engine::{Blueprint, Effect};
 use super::handles::{TABLE, big_value, late_stores, lease, logging, only_gets, read_after, root};
 use super::pool::checked::PoolView;
 use super::pool::hash::ring::KeyRing;
-use crate::args::Options;
 use crate::database::key_changes::KeyChanges;
 use crate::route::config::routing_prefix::routing_prefix;
 use crate::route::config::{check, read};
@@ -490,26 +489,6 @@ fn read_routes(routes: &Value, checker: &mut Checker<'_>) -> Result<Routes, Conf
         .map(|(_, route)| route.clone())
         .ok_or_else(|| ConfigError::here("needs at least one route"))?;
     Ok((default, prefixed))
-}
-
-/// Builds the configuration document for a server list given on the command line.
-pub(crate) fn from_servers(options: &Options, servers: &[String]) -> Value {
-    if options.replicated.is_empty() {
-        let hash = match options.hash_skip_prefix.as_deref() {
-            Some(prefix) => json!({"hash_func": options.hash, "skip_prefix": prefix}),
-            None => json!(options.hash),
-        };
-        let mut pool = json!({"servers": servers, "hash": hash});
-        if options.copies > 1 {
-            pool["copies"] = json!(options.copies);
-        }
-        json!({"pools": {"main": pool}, "route": "PoolRoute|main"})
-    } else {
-        json!({
-            "pools": {"main": {"servers": servers}},
-            "route": "ReplicatedPoolRoute|main",
-        })
-    }
 }
 
 #[cfg(test)]

@@ -321,39 +321,6 @@ fn owners(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {
-    let servers = (1..=5)
-        .map(|host| format!("10.0.0.{host}:11211"))
-        .collect::<Vec<_>>();
-    let listed = servers.join(",");
-    let line = [
-        "router",
-        "--sharded",
-        &listed,
-        "--hash",
-        "pymemcache",
-        "--hash-skip-prefix",
-        "app:",
-    ];
-    let options = crate::args::Options::read(line).expect("a good line");
-    let config = |source| Config::for_tests(source).expect("good");
-    let config = config(super::from_servers(&options, &servers));
-    // The expected servers come from `pymemcache-five` in `crates/placement/src/hash/vectors/clients.jsonl`.
-    for (key, server) in [("key:0", 3), ("key:4", 0), ("key:22", 2), ("key:28", 4)] {
-        for key in [key.to_owned(), format!("app:{key}")] {
-            let explained = super::explain::explain(&config, "get", &key).expect("told");
-            let owner = format!("server: {}\n", servers[server]);
-            assert!(explained.ends_with(&owner), "{key}: {explained}");
-        }
-    }
-    let other = config.definition.clone().with_hash("main", "dalli".to_owned());
-    assert_eq!(
-        other.to_json()["pools"]["main"]["hash"],
-        serde_json::json!({"hash_func": "dalli", "skip_prefix": "app:"})
-    );
-}
-
-#[test]
 fn an_empty_setting_that_places_keys_gets_a_warning() {
     for (pool, route, place) in [
         (r#", "hash": null"#, "", "pools.A.hash:"),

@@ -14,7 +14,6 @@ use tokio::runtime::Handle as Runtime;
 use tracing::info;
 
 use super::every_server::Merge;
-use crate::args::FlushPolicy;
 use crate::route::engine::task::join_all;
 use crate::route::engine::{
     Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, walk,
@@ -40,7 +39,7 @@ impl Core {
     /// Counts a flush request and returns whether the flush policy allows it.
     pub(super) fn may_flush(&self) -> bool {
         self.sessions.counters.flushes.add(1);
-        let may = self.settings.flush != FlushPolicy::Deny;
+        let may = self.settings.flush_enabled;
         if !may {
             static LOGGED: Once = Once::new();
             LOGGED.call_once(|| match self.settings.defaults.only_gets {

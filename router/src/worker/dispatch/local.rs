@@ -6,8 +6,8 @@ use rustix::process::{Signal, getpid, kill_process};
 use servers::tls::ReloadMode;
 
 use super::merged_stats;
-use crate::args::Advertise;
 use crate::server_lists::{VersionBy, advertised};
+use crate::settings::Advertise;
 use crate::stats;
 use crate::wire::ids::ClientId;
 use crate::worker::Core;
