@@ -40,12 +40,12 @@ mod shared;
 
 mod stats;
 
-mod metrics;
 mod worker;
 
 mod control;
 
 mod member;
+mod metrics;
 
 mod admin;
 mod args;

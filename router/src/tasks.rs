@@ -10,11 +10,11 @@ use servers::clock;
 use tokio::sync::watch;
 
 use crate::control::observer::Observer;
+use crate::control::shared::Shared;
 use crate::control::{ConfigFile, Control, Driver};
 use crate::counters::recent::SAMPLE_EVERY;
 use crate::member::{Identity, Membership};
 use crate::server_lists::COMPARISON_TICK;
-use crate::shared::Shared;
 use crate::stats::results::Figures;
 use crate::worker::WorkerHandle;
 
@@ -107,8 +107,8 @@ async fn send_to_regions(shared: Arc<Shared>, mut ending: Ending) {
         let used = ending.drained_since.get().map(|since| clock::now() - *since);
         (ending.drain_timeout).saturating_sub(used.unwrap_or_default() + LAST_SAVE)
     };
-    let regions = || shared.config.load().regions.clone();
-    (Arc::clone(&shared.live.outbox).run(&shared.invalidations, regions, stopped)).await;
+    let regions = || shared.proxy.config.load().regions.clone();
+    (Arc::clone(&shared.proxy.live.outbox).run(&shared.proxy.invalidations, regions, stopped)).await;
 }
 
 /// Minimum poll interval for the configuration file.
@@ -119,9 +119,9 @@ const FIRST_COMPARISON: Duration = Duration::from_secs(30);
 
 async fn compare_lists(shared: Arc<Shared>) {
     // Tests may set a short `--rollout-time`, so no pause is longer than a quarter of it.
-    let pause = |usual: Duration| usual.min(shared.server_lists.rollout / 4);
+    let pause = |usual: Duration| usual.min(shared.proxy.server_lists.rollout / 4);
     // Any other router announces itself at once, so that no router beside it accepts a resize unaware of it.
-    if !shared.settings.announces_at_once {
+    if !shared.proxy.settings.announces_at_once {
         tokio::time::sleep(pause(FIRST_COMPARISON)).await;
     }
     loop {
@@ -135,6 +135,6 @@ async fn compare_lists(shared: Arc<Shared>) {
 async fn sample_rates(shared: Arc<Shared>) {
     loop {
         shared.next_beat(SAMPLE_EVERY).await;
-        Figures::read(&shared);
+        Figures::read(&shared.proxy);
     }
 }

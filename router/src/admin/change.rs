@@ -19,10 +19,11 @@ use tracing::warn;
 use super::body::Posted;
 use super::typed::typed;
 use super::{Admin, Answer, Refusal, ServerQuery, answer, bad, describe, obstacles, peers};
+use crate::control::change_status::Progress;
+use crate::control::shared::Shared;
 use crate::control::{ChangeError, KeyMigration, ListChange, own_hits};
 use crate::route::config::definition::ServerList;
 use crate::route::pool::checked::PoolView;
-use crate::shared::{Progress, Shared};
 
 /// How long an admin request to change servers blocks. If the change is still queued behind another one by
 /// then, the reply is 202 and the change is applied later.
@@ -84,7 +85,7 @@ pub(super) fn leaving(shared: &Shared, view: &PoolView) -> Vec<(transition::Serv
     let has = |server: &Server, old: &transition::Server| server.address.to_string() == old.address;
     let old = record.old.iter();
     let gone = old.filter(|old| !view.pool.servers.iter().any(|server| has(server, old)));
-    let used = shared.invalidations.servers();
+    let used = shared.proxy.invalidations.servers();
     gone.map(|old| (old.clone(), used.iter().find(|server| has(server, old)).cloned()))
         .collect()
 }
@@ -92,10 +93,11 @@ pub(super) fn leaving(shared: &Shared, view: &PoolView) -> Vec<(transition::Serv
 /// Whether the router may not know of a change, because it has just started or has lost its coordinator.
 fn is_uninformed(shared: &Shared, progress: &Progress) -> bool {
     let has_no_records = shared
+        .proxy
         .cluster
         .as_ref()
         .is_some_and(|cluster| cluster.view.lock().revision == 0);
-    progress.since.is_none() || has_no_records || !shared.gate.is_ready()
+    progress.since.is_none() || has_no_records || !shared.proxy.gate.is_ready()
 }
 
 pub(super) fn describe_change(admin: &Admin) -> Change {
@@ -123,8 +125,15 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         let done = progress.copied;
         let lasted = progress.lasted();
         let left = (1.0 - done) / done.max(0.001) * lasted.as_secs_f64();
-        left.min(shared.settings.warm_for.saturating_sub(lasted).as_secs_f64())
-            .round()
+        left.min(
+            shared
+                .proxy
+                .settings
+                .warm_for
+                .saturating_sub(lasted)
+                .as_secs_f64(),
+        )
+        .round()
     });
     let items_left = shared.change.items_left.lock().clone();
     let cut_short = progress.cut_short.iter().map(|pool| {
@@ -156,10 +165,10 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         copies: replicas.collect(),
         unlike_configuration: progress.unwritten.keys().cloned().collect(),
         unwritten: progress.unwritten.clone(),
-        differing_lists: shared.server_lists.differing(&shared.config.load()),
+        differing_lists: shared.proxy.server_lists.differing(&shared.proxy.config.load()),
         more: more! {
             "process": shared.control_settings.id,
-            "epoch": shared.config.load().epoch,
+            "epoch": shared.proxy.config.load().epoch,
             "cleaning": progress.cleaning,
             "unclean": progress.unclean,
             "moving_hits": own_hits(shared),
@@ -180,18 +189,18 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
 }
 
 pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
-    let known = shared.cluster.as_ref()?;
+    let known = shared.proxy.cluster.as_ref()?;
     let mut cluster: api::Cluster = typed(&known.to_json(), &["trouble_code", "unregistered_routers"]);
     if let Some(role) = &shared.role {
         cluster.coordinating_router = role.coordinating_router();
         cluster.coordinator = role.coordinator();
         cluster.rival = role.rival();
     }
-    cluster.rival = cluster.rival.or_else(|| shared.server_lists.rival());
+    cluster.rival = cluster.rival.or_else(|| shared.proxy.server_lists.rival());
     cluster.twin.clone_from(&shared.twin.lock());
     if cluster.trouble.is_none() {
         let view = known.asked_view();
-        let peers = shared.invalidations.peers();
+        let peers = shared.proxy.invalidations.peers();
         // The servers still show the former process of a router for some seconds after its restart.
         let is_unregistered = |process: &&String| {
             let router = process.split('-').next();
@@ -199,7 +208,7 @@ pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
         };
         cluster.unregistered_routers = peers.borrow().out_of_touch.iter().filter(is_unregistered).count();
     }
-    let apply_error = shared.status.lock().apply_error.clone();
+    let apply_error = shared.proxy.status.lock().apply_error.clone();
     cluster.trouble_code = cluster
         .trouble
         .as_ref()
@@ -302,7 +311,7 @@ fn list(servers: Vec<ServerInput>) -> ServerList {
 
 /// Fails unless a server called `name` is in use, is leaving or is in one of the `other` pools.
 pub(super) fn expect_server(admin: &Admin, other: &[PoolView], name: &str) -> Result<(), Refusal> {
-    let config = admin.shared.config.load();
+    let config = admin.shared.proxy.config.load();
     let progress = admin.shared.change.progress.borrow().clone();
     let used = config
         .pools
@@ -340,7 +349,7 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
         expect_server(&admin, &[], &server)?;
     }
     let is_used = || {
-        let config = admin.shared.config.load();
+        let config = admin.shared.proxy.config.load();
         let mut servers = config.pools.iter().flat_map(|view| &view.pool.servers);
         servers.any(|used| used.name == server)
     };
@@ -348,7 +357,7 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
     // progress does.
     let is_unsettled = || {
         let progress = admin.shared.change.progress.borrow().clone();
-        let mut cluster = admin.shared.cluster.iter();
+        let mut cluster = admin.shared.proxy.cluster.iter();
         cluster.any(|cluster| {
             cluster
                 .rings
@@ -356,8 +365,8 @@ pub(super) async fn leave(State(admin): State<Admin>, body: Posted) -> Answer {
                 .values()
                 .any(|ring| ring.phase != Phase::Steady)
         }) || progress.phase != Phase::Steady
-            || progress.epoch != admin.shared.config.load().epoch
-            || !admin.shared.gate.is_ready()
+            || progress.epoch != admin.shared.proxy.config.load().epoch
+            || !admin.shared.proxy.gate.is_ready()
     };
     while is_used() || is_unsettled() {
         // Request the server's removal again, because a server list that an operator sent to another router
@@ -415,9 +424,9 @@ impl Reach {
 
 /// Returns which routers would apply a change to the servers of `pool`.
 fn reach(admin: &Admin, pool: &str) -> Reach {
-    let config = admin.shared.config.load();
+    let config = admin.shared.proxy.config.load();
     let view = config.pools.iter().find(|view| view.pool.name == pool);
-    let cluster = admin.shared.cluster.as_ref();
+    let cluster = admin.shared.proxy.cluster.as_ref();
     let agreed = cluster.map(|cluster| cluster.rings.lock().contains_key(pool));
     Reach::of(
         agreed,
@@ -432,7 +441,7 @@ pub(super) fn note_on_reach(admin: &Admin, pool: &str) -> Option<String> {
 
 /// The pool of a request that names none.
 pub(super) fn default_pool(admin: &Admin) -> String {
-    match admin.shared.config.load().pools.as_slice() {
+    match admin.shared.proxy.config.load().pools.as_slice() {
         [only] => only.pool.name.clone(),
         _ => "main".to_owned(),
     }

@@ -22,8 +22,8 @@ use super::probe::{probe, round_trip};
 use super::recorder::Recorder;
 use super::typed::typed;
 use super::{Admin, answer, change, changes};
+use crate::control::shared::Shared;
 use crate::route::pool::checked::PoolView;
-use crate::shared::Shared;
 
 pub(super) async fn of_router(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
     answer(StatusCode::OK, &report(&admin, &recorder))
@@ -32,15 +32,15 @@ pub(super) async fn of_router(State(admin): State<Admin>, recorder: Extension<Ar
 /// The traffic of this router, and all that may be wrong with it.
 fn report(admin: &Admin, recorder: &Recorder) -> Report {
     let shared = &admin.shared;
-    let config = admin.shared.config.load();
+    let config = admin.shared.proxy.config.load();
     let ejected = shared.ejected.load();
-    let drained = shared.drained.lock().clone();
+    let drained = shared.proxy.drained.lock().clone();
     let unused = config.servers().filter_map(|(pool, server)| {
-        let why = match shared.registry.state(&server.name) {
+        let why = match shared.proxy.registry.state(&server.name) {
             _ if drained.contains(&server.name) => Unused::Drained,
             _ if ejected.get(pool).is_some_and(|out| out.contains(&server.name)) => Unused::Ejected,
             ServerState::SoftTko | ServerState::HardTko
-                if shared.registry.refuses_credentials(&server.name) =>
+                if shared.proxy.registry.refuses_credentials(&server.name) =>
             {
                 Unused::Unauthenticated
             }
@@ -49,7 +49,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         };
         Some((server.name.clone(), why))
     });
-    let status = shared.status.lock().clone();
+    let status = shared.proxy.status.lock().clone();
     let own = routers::Report::of(admin, recorder);
     let progress = shared.change.progress.borrow().clone();
     let moved_names = progress.moved_names.into_iter().map(|moved| MovedName {
@@ -58,21 +58,27 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         found: moved.found.to_string(),
         aborted: moved.is_aborted,
     });
-    let addresses = shared.invalidations.strangers();
+    let addresses = shared.proxy.invalidations.strangers();
     let strangers = (config.servers()).filter(|(_, server)| addresses.contains(&server.address.to_string()));
-    let regions = shared.live.outbox.statuses().into_iter().map(|region| Region {
-        own_router: own_router(admin, &region.pool),
-        pool: region.pool,
-        pending: region.pending,
-        behind_seconds: region.behind.as_secs_f64(),
-        error: region.error,
-        lost: region.lost,
-        lost_seconds_ago: region.last_loss.map(|(ago, _)| ago.as_secs()),
-        lost_because: region.last_loss.map(|(_, why)| why.to_owned()),
-    });
+    let regions = shared
+        .proxy
+        .live
+        .outbox
+        .statuses()
+        .into_iter()
+        .map(|region| Region {
+            own_router: own_router(admin, &region.pool),
+            pool: region.pool,
+            pending: region.pending,
+            behind_seconds: region.behind.as_secs_f64(),
+            error: region.error,
+            lost: region.lost,
+            lost_seconds_ago: region.last_loss.map(|(ago, _)| ago.as_secs()),
+            lost_because: region.last_loss.map(|(_, why)| why.to_owned()),
+        });
     let has_caches = |name: &&String| {
         let mut servers = config.servers().filter(|(pool, _)| pool == name);
-        servers.any(|(_, server)| shared.invalidations.is_cache(server))
+        servers.any(|(_, server)| shared.proxy.invalidations.is_cache(server))
     };
     Report {
         regions: regions.collect(),
@@ -92,7 +98,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         unready_code: admin.unready(),
         config_error: status.last_error,
         apply_error: status.apply_error,
-        tls_error: shared.settings.tls.last_reload().last_error.lock().clone(),
+        tls_error: shared.proxy.settings.tls.last_reload().last_error.lock().clone(),
         unused_servers: unused.collect(),
         names: super::names_json(shared),
         moved_names: moved_names.collect(),
@@ -103,13 +109,13 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
             .collect(),
         routers_too_old: progress.routers_too_old,
         unkept_promises: Some(super::unkept::promises(shared, &config)),
-        has_orphans_in_failover: FailoverMark::of(&shared.invalidations)
+        has_orphans_in_failover: FailoverMark::of(&shared.proxy.invalidations)
             .is_some_and(|mark| mark.is_inherited()),
         invalidations: super::pending(admin),
         database: typed(&changes::to_json(admin), &[]),
-        miss_limit: shared.live.guards.figures().limit.map(|limit| limit as u64),
+        miss_limit: shared.proxy.live.guards.figures().limit.map(|limit| limit as u64),
         change: change::describe_change(admin),
-        member: (shared.settings.member.as_ref()).map(|own| own.borrow().member.clone()),
+        member: (shared.proxy.settings.member.as_ref()).map(|own| own.borrow().member.clone()),
         more: admin_api::more! {"process": own.process},
     }
 }
@@ -121,7 +127,7 @@ fn own_router(admin: &Admin, pool: &str) -> Option<String> {
         .map(|other| other.record.addresses)
         .chain([admin.shared.control_settings.addresses]);
     let own = Vec::from_iter(routers.flat_map(|router| [router.clients, router.tls]).flatten());
-    let config = admin.shared.config.load();
+    let config = admin.shared.proxy.config.load();
     let mut listed = config
         .regions
         .iter()
@@ -138,7 +144,7 @@ pub(super) async fn of_cluster(
     latencies: Extension<Arc<Latencies>>,
 ) -> Response {
     let shared = &admin.shared;
-    let config = admin.shared.config.load_full();
+    let config = admin.shared.proxy.config.load_full();
     let others = peers::others(&admin);
     let medians = latencies.medians(shared);
     let (answers, pools) = tokio::join!(

@@ -22,7 +22,7 @@ use tracing::warn;
 use super::Admin;
 use super::peers::{Other, ask_all, others};
 use super::recorder::{Recorder, STEP_SECONDS, state_directory};
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// Each member records its own step within a second of its end. The others ask for it after this time.
 const ASK_AFTER: Duration = Duration::from_millis(1500);
@@ -151,7 +151,7 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
 /// The state of the machines now, of which `counted` have given their figures.
 #[expect(clippy::cast_precision_loss, reason = "figures for a chart")]
 fn machines(shared: &Shared, recorder: &Recorder, others: &[Other], counted: usize) -> Machines {
-    let config = shared.config.load();
+    let config = shared.proxy.config.load();
     let progress = shared.change.progress.borrow().clone();
     let Some(view) = config.pools.first() else {
         return Machines::default();

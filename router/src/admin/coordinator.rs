@@ -20,7 +20,7 @@ fn role(admin: &Admin) -> Result<Arc<Role>, String> {
         .shared
         .role
         .clone()
-        .ok_or_else(|| match &admin.shared.cluster {
+        .ok_or_else(|| match &admin.shared.proxy.cluster {
             Some(cluster) => format!("the coordinator is {}, and not a role of a router", cluster.place),
             None => "this router has no --coordinator".to_owned(),
         })

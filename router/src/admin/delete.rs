@@ -19,7 +19,7 @@ use tracing::warn;
 
 use super::body::Posted;
 use super::{Admin, Answer, Refusal, answer, bad, prefix};
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 const KEY_MAX_BYTES: usize = 250;
 /// How many keys of each server a dry run examines, and how long it may take for that.
@@ -49,14 +49,14 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
     admin.expect_writable()?;
     let patterns = patterns(shared, &prefix)?;
     expect_ready(shared)?;
-    let servers = shared.invalidations.servers();
+    let servers = shared.proxy.invalidations.servers();
     let shown =
         |pattern: &Pattern| Vec::from_iter(pattern.0.iter().map(|part| key_text::write(part))).join("*");
     let mut deletion = Deletion {
         prefix: key_text::write(&key_text::read(&prefix)),
         patterns: patterns.iter().map(shown).collect(),
-        saved: shared.invalidations.survive(),
-        at_all_routers: shared.cluster.is_some(),
+        saved: shared.proxy.invalidations.survive(),
+        at_all_routers: shared.proxy.cluster.is_some(),
         ..Default::default()
     };
     if dry_run {
@@ -68,7 +68,7 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
         let _still_pending = timeout(APPLIED_TIMEOUT, applied(shared)).await;
     }
     deletion.proxies = proxies(shared, &servers).await;
-    let regions = shared.config.load().regions.clone();
+    let regions = shared.proxy.config.load().regions.clone();
     deletion.regions = regions.into_iter().map(|region| region.pool).collect();
     Ok(answer(StatusCode::OK, &deletion))
 }
@@ -81,9 +81,10 @@ fn patterns(shared: &Shared, written: &str) -> Result<Vec<Pattern>, Refusal> {
             "prefix: expected 1 to {KEY_MAX_BYTES} bytes. To delete all keys, send flush_all"
         )));
     }
-    let patterns = prefix::patterns(&shared.config.load(), &prefix).map_err(bad)?;
+    let patterns = prefix::patterns(&shared.proxy.config.load(), &prefix).map_err(bad)?;
     // The servers would keep keys that are not the router's own, and clients would soon read them again.
-    let is_own = |pattern: &Pattern| pattern.0[0].is_empty() || shared.settings.own_keys.have(&pattern.0[0]);
+    let is_own =
+        |pattern: &Pattern| pattern.0[0].is_empty() || shared.proxy.settings.own_keys.have(&pattern.0[0]);
     match patterns.iter().any(is_own) {
         true => Ok(patterns),
         false => Err(bad(format!(
@@ -94,7 +95,7 @@ fn patterns(shared: &Shared, written: &str) -> Result<Vec<Pattern>, Refusal> {
 
 /// Returns when the matching keys are misses.
 async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
-    let recorded = shared.invalidations.record_matching_in_turn(patterns).await;
+    let recorded = shared.proxy.invalidations.record_matching_in_turn(patterns).await;
     recorded.map_err(|why| match why {
         MatchingError::TooLong => bad(why),
         MatchingError::NoRoom(_) => Refusal(
@@ -111,7 +112,7 @@ async fn delete(shared: &Shared, patterns: &[Pattern]) -> Result<(), Refusal> {
 }
 
 async fn applied(shared: &Shared) {
-    while shared.invalidations.server_with_patterns().is_some() {
+    while shared.proxy.invalidations.server_with_patterns().is_some() {
         sleep(APPLIED_TICK).await;
     }
 }
@@ -136,7 +137,7 @@ pub(crate) async fn deletes_prefix(shared: &Shared, prefix: &str) -> bool {
 async fn proxies(shared: &Shared, servers: &[Arc<Server>]) -> Vec<String> {
     let asked = servers
         .iter()
-        .map(|server| timeout(PROXY_TIMEOUT, shared.invalidations.is_proxy(server)));
+        .map(|server| timeout(PROXY_TIMEOUT, shared.proxy.invalidations.is_proxy(server)));
     let answers = servers.iter().zip(join_all(asked).await);
     let found = answers.filter(|(_, is_proxy)| matches!(is_proxy, Ok(Ok(true))));
     found.map(|(server, _)| server.name.clone()).collect()
@@ -147,7 +148,7 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
     let mut examined = 0;
     let mut matching = 0_u64;
     let examine = async {
-        let mut list = KeyList::begin(key_list::open(server, &shared.settings.tls).await?).await?;
+        let mut list = KeyList::begin(key_list::open(server, &shared.proxy.settings.tls).await?).await?;
         while examined < EXAMINED_MAX {
             let Some(line) = list.next().await? else {
                 return Ok::<_, InspectError>(true);
@@ -161,7 +162,7 @@ async fn count(shared: &Shared, server: &Server, patterns: &[Pattern]) -> Counte
     };
     let outcome = timeout(EXAMINE_TIMEOUT, examine).await.unwrap_or(Ok(false));
     let lacks_lists = matches!(outcome, Err(InspectError::Refused(_)));
-    let may_empty = shared.settings.own_keys.are_all();
+    let may_empty = shared.proxy.settings.own_keys.are_all();
     Counted {
         name: server.name.clone(),
         examined,

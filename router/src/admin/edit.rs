@@ -168,8 +168,8 @@ async fn checked(admin: &Admin, definition: Definition) -> Result<Config, Refusa
     let checked = tokio::task::spawn_blocking(move || {
         Config::check_with_names(
             &definition,
-            &shared.settings.defaults,
-            &shared.live,
+            &shared.proxy.settings.defaults,
+            &shared.proxy.live,
             &shared.names,
             1,
         )
@@ -187,8 +187,8 @@ fn notes(admin: &Admin, latest: &Latest, pool: &str) -> Vec<String> {
             entries.join(", "),
             decisions::LEAVE_MAX.as_secs()
         )),
-        None if shared.cluster.is_some() => None,
-        None if shared.invalidations.are_durable() => Some(
+        None if shared.proxy.cluster.is_some() => None,
+        None if shared.proxy.invalidations.are_durable() => Some(
             "the router keeps the new servers, also after a restart. Its configuration still has the former list, and only an edit of that list or POST /reload puts it in force again"
                 .to_owned(),
         ),

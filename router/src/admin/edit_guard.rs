@@ -4,26 +4,26 @@
 use axum::http::StatusCode;
 
 use super::Refusal;
+use crate::control::shared::Shared;
 use crate::server_lists::Company;
-use crate::shared::Shared;
 
 /// Fails with 425 if the same request can be decided in a few seconds.
 pub(super) async fn check(shared: &Shared) -> Result<(), Refusal> {
     let refused = |why: String| Err(Refusal(StatusCode::CONFLICT, why));
-    if !shared.invalidations.survive() && shared.invalidations.must_survive() {
+    if !shared.proxy.invalidations.survive() && shared.proxy.invalidations.must_survive() {
         return refused(
             "the router has no state directory, so a restart would undo this change, and clients would read stale \
              values. Restart it with --state DIR"
                 .to_owned(),
         );
     }
-    if let (None, Some(why)) = (&shared.cluster, shared.state_error()) {
+    if let (None, Some(why)) = (&shared.proxy.cluster, shared.state_error()) {
         return refused(format!(
             "the router cannot save this change: {why}. Repair its --state directory"
         ));
     }
     shared.compare_lists().await;
-    match shared.server_lists.company() {
+    match shared.proxy.server_lists.company() {
         Company::None => Ok(()),
         Company::Stranger(router) => refused(format!(
             "the router {router} uses these servers too, without a common coordinator. It would not follow this change, \

@@ -19,9 +19,9 @@ use super::event_line::{EventLine, SERVER_DOWN, SERVER_UP};
 use super::misses::events::is_down;
 use super::misses::{restart_line, restarted};
 use super::probe::probe;
+use crate::control::shared::Shared;
 use crate::counters::ServerCounters;
 use crate::route::tree::Config;
-use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -220,29 +220,29 @@ impl Drop for Stories {
 }
 
 fn has_replied(shared: &Shared, server: &str) -> bool {
-    let counted = shared.registry.connections_to(server);
+    let counted = shared.proxy.registry.connections_to(server);
     counted.iter().any(|one| one.counters.replied() > 0)
 }
 
 fn failures(shared: &Shared) -> u64 {
-    shared.registry.sum(|worker| worker.failures.total())
+    shared.proxy.registry.sum(|worker| worker.failures.total())
 }
 
 fn errors(shared: &Shared, server: &Server) -> u64 {
-    let counted = shared.registry.connections_to(&server.name);
+    let counted = shared.proxy.registry.connections_to(&server.name);
     counted.iter().map(|one| one.counters.errors.total()).sum()
 }
 
 /// `last_look` is the time of the facts before, in microseconds.
 fn facts(shared: &Shared, server: &Server, pending: Option<&PendingStatus>, last_look: u64) -> Facts {
-    let silent_since = shared.registry.silent_since(&server.name, last_look);
-    let counted = shared.registry.connections_to(&server.name);
+    let silent_since = shared.proxy.registry.silent_since(&server.name, last_look);
+    let counted = shared.proxy.registry.connections_to(&server.name);
     let sum = |of: fn(&ServerCounters) -> u64| counted.iter().map(|one| of(&one.counters)).sum();
     let totals = pending.map(|pending| pending.totals).unwrap_or_default();
     Facts {
-        state: match shared.registry.still_down.lock().contains_key(&server.name) {
+        state: match shared.proxy.registry.still_down.lock().contains_key(&server.name) {
             true => ServerState::HardTko,
-            false => shared.registry.state(&server.name),
+            false => shared.proxy.registry.state(&server.name),
         },
         silent_for: Duration::from_micros(silent_since.map_or(0, |at| clock::micros().saturating_sub(at))),
         times_down: sum(|counters| counters.tkos.get()),
@@ -269,7 +269,7 @@ async fn log(shared: &Shared, server: &Server, news: News) {
     let name = &server.name;
     let (tone, line) = match news {
         News::Down { has_timed_out } => {
-            let config = shared.config.load_full();
+            let config = shared.proxy.config.load_full();
             let has_it = |servers: &[Arc<Server>]| servers.iter().any(|one| one.name == *name);
             let mut pools = config.pools.iter().filter(|view| has_it(&view.pool.servers));
             let effect = match pools.all(|view| view.replicas() > 1) {
@@ -310,7 +310,7 @@ async fn log(shared: &Shared, server: &Server, news: News) {
             (Tone::Good, line)
         }
         // With an admin address, the rounds that explain misses find each restart, also at an idle router.
-        News::Restarted if shared.registry.misses.get().is_some() => return,
+        News::Restarted if shared.proxy.registry.misses.get().is_some() => return,
         News::Restarted => match restarted(shared, server).await {
             Ok(change) => restart_line(server, change),
             _ => (
@@ -355,7 +355,7 @@ async fn ask_still_down<'s>(
     shared: &Shared,
     servers: &BTreeMap<&String, &'s Arc<Server>>,
 ) -> Vec<(&'s Server, String)> {
-    let names = Vec::from_iter(shared.registry.still_down.lock().keys().cloned());
+    let names = Vec::from_iter(shared.proxy.registry.still_down.lock().keys().cloned());
     let asked = names.into_iter().map(|name| {
         let server = servers.get(&name).copied();
         async move {
@@ -367,7 +367,7 @@ async fn ask_still_down<'s>(
                 _ => None,
             };
             if down.is_none() {
-                shared.registry.still_down.lock().remove(&name);
+                shared.proxy.registry.still_down.lock().remove(&name);
             }
             down
         }
@@ -385,11 +385,11 @@ pub(crate) async fn write(shared: Arc<Shared>) {
     let mut last_look = None;
     loop {
         shared.next_beat(PERIOD).await;
-        let config = shared.config.load_full();
+        let config = shared.proxy.config.load_full();
         let leaving = leaving(&shared, &config);
         let listed = config.servers().map(|(_, server)| server);
         let servers = BTreeMap::from_iter(leaving.iter().chain(listed).map(|server| (&server.name, server)));
-        let began = shared.registry.still_down.lock().clone();
+        let began = shared.proxy.registry.still_down.lock().clone();
         let down_for =
             |name: &String| Some(clock::unix().saturating_sub(Duration::from_secs(*began.get(name)?)));
         let still_down = ask_still_down(&shared, &servers).await;

@@ -16,8 +16,8 @@ use servers::server::Server;
 
 use super::body::Posted;
 use super::{Admin, Answer, Refusal, answer, bad};
+use crate::control::shared::Shared;
 use crate::route::tree::explain;
-use crate::shared::Shared;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{Op, OwnedRequest};
 
@@ -51,7 +51,7 @@ pub(super) fn posted_key(body: &Posted) -> Result<Vec<u8>, Refusal> {
 pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer {
     let key = posted_key(&body)?;
     let shared = &admin.shared;
-    let config = admin.shared.config.load_full();
+    let config = admin.shared.proxy.config.load_full();
     // A delete also reaches the servers that gets do not ask at the moment.
     let mut places = Vec::new();
     for op in [Op::Get, Op::Delete] {
@@ -69,7 +69,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
             address: server.address.to_string(),
             pool: pool.map(|(pool, _)| pool.to_owned()),
             key: key_text::write(stored_as),
-            readable: shared.invalidations.may_read(server, stored_as),
+            readable: shared.proxy.invalidations.may_read(server, stored_as),
             error: found.as_ref().err().map(ToString::to_string),
             item: found.ok().flatten(),
         }
@@ -86,7 +86,7 @@ pub(super) async fn inspect(State(admin): State<Admin>, body: Posted) -> Answer 
 async fn read(shared: &Shared, server: &Server, key: &[u8]) -> io::Result<Option<Item>> {
     let too_long = || io::Error::other("the key is too long");
     let sample = OwnedRequest::sample(Op::Get, key);
-    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await?;
+    let mut connection = connection(server, &shared.proxy.settings.tls, TIMEOUT).await?;
     match text_key(key) {
         Some(keys) => connection.queue(&Request::Get(Get {
             with_cas: false,

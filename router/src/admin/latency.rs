@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use service::histogram::Totals;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 use crate::stats;
 
 const READ_EVERY: Duration = Duration::from_secs(20);
@@ -20,7 +20,7 @@ const REPLIES_MIN: u64 = 20;
 pub(super) struct Latencies(Mutex<VecDeque<BTreeMap<String, Totals>>>);
 
 fn reading(shared: &Shared) -> BTreeMap<String, Totals> {
-    let servers = shared.registry.destinations().into_iter();
+    let servers = shared.proxy.registry.destinations().into_iter();
     let totals = servers.map(|(name, counted)| (name, stats::totals(&Vec::from_iter(&counted))));
     totals.collect()
 }

@@ -50,7 +50,14 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
         return Err(bad(why));
     }
     let lost = || {
-        let serving = admin.shared.invalidations.peers().borrow().out_of_touch.clone();
+        let serving = admin
+            .shared
+            .proxy
+            .invalidations
+            .peers()
+            .borrow()
+            .out_of_touch
+            .clone();
         let lost = named().filter(|other| !other.has_session && !serving.contains(&other.process));
         Vec::from_iter(lost.map(|other| other.process))
     };
@@ -63,7 +70,7 @@ pub(super) async fn remove(State(admin): State<Admin>, body: Posted) -> Answer {
     if !dry_run {
         warn!(router, "an operator's order: this router is gone for good");
         for process in &lost {
-            admin.shared.invalidations.give_up(process.clone());
+            admin.shared.proxy.invalidations.give_up(process.clone());
         }
         if !comes_true(|| named().all(|other| !lost.contains(&other.process))).await {
             let why = format!("the router {router} is not removed yet: check the coordinator");

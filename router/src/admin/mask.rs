@@ -4,7 +4,7 @@ use admin_api::key_text;
 use serde_json::Value;
 use service::admin::Sees;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// Stands for the hidden part of a key.
 const HIDDEN: &str = "***";
@@ -20,7 +20,7 @@ pub(super) struct Mask<'m>(pub Sees, pub &'m Shared);
 
 impl Mask<'_> {
     fn kind(&self, key: &[u8]) -> String {
-        key_text::write(self.1.registry.by_prefix.lock().prefix_of(key))
+        key_text::write(self.1.proxy.registry.by_prefix.lock().prefix_of(key))
     }
 
     /// Masks the key in the field `field` of each row.

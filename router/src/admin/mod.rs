@@ -60,11 +60,11 @@ use servers::clock;
 use servers::tls::ReloadMode;
 
 use crate::control::observer::Observer;
+use crate::control::shared::Shared;
 use crate::control::{Control, ListsInForce};
 use crate::counters::ServerCounters;
 use crate::metrics;
 use crate::route::pool::checked::PoolView;
-use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::wire::request::Op;
 use body::Posted;
@@ -107,7 +107,7 @@ impl Admin {
 
     /// Fails if the router has `--allow-only-gets`.
     fn expect_writable(&self) -> Result<(), Refusal> {
-        match self.shared.settings.defaults.only_gets {
+        match self.shared.proxy.settings.defaults.only_gets {
             true => Err(bad(
                 "this router changes nothing, because it has --allow-only-gets: use another router",
             )),
@@ -321,13 +321,13 @@ async fn topology(State(admin): State<Admin>) -> Response {
 
 /// The servers of each pool and their states.
 fn describe(shared: &Shared) -> Topology {
-    let config = shared.config.load();
+    let config = shared.proxy.config.load();
     Topology {
         pools: config.pools.iter().map(|view| pool(view, shared)).collect(),
         more: more! {
             "epoch": config.epoch,
             "checksum": format!("{:016x}", config.checksum()),
-            "last_error": shared.status.lock().last_error,
+            "last_error": shared.proxy.status.lock().last_error,
         },
         ..Default::default()
     }
@@ -346,7 +346,7 @@ fn pool(view: &PoolView, shared: &Shared) -> topology::Pool {
             zone: view.pool.zones.get(index).cloned().flatten(),
             more: more! {
                 "weight": placed.map_or(1.0, |server| server.weight.get()),
-                "state": shared.registry.state(&server.name).name(),
+                "state": shared.proxy.registry.state(&server.name).name(),
                 "ejected": out.as_ref().is_some_and(|out| out.contains(&server.name)),
             },
         }
@@ -366,8 +366,8 @@ async fn config(State(admin): State<Admin>) -> Response {
 }
 
 fn config_json(shared: &Shared) -> Value {
-    let config = shared.config.load();
-    let status = shared.status.lock().clone();
+    let config = shared.proxy.config.load();
+    let status = shared.proxy.status.lock().clone();
     json!({
         "epoch": config.epoch,
         "checksum": format!("{:016x}", config.checksum()),
@@ -377,8 +377,8 @@ fn config_json(shared: &Shared) -> Value {
         "failures": status.failures,
         "last_error": status.last_error,
         "apply_error": status.apply_error,
-        "tls_last_error": *shared.settings.tls.last_reload().last_error.lock(),
-        "tls_last_handshake_error": shared.settings.tls.handshakes().last_error.lock().as_ref()
+        "tls_last_error": *shared.proxy.settings.tls.last_reload().last_error.lock(),
+        "tls_last_handshake_error": shared.proxy.settings.tls.handshakes().last_error.lock().as_ref()
             .map(|(server, why)| format!("{server}: {why}")),
         "config": config.definition.to_json(),
     })
@@ -427,8 +427,9 @@ async fn route(State(admin): State<Admin>, asked: Result<Query<ExplainQuery>, Qu
 /// Lists every server with its state and request counters.
 async fn servers(State(admin): State<Admin>) -> Response {
     let shared = &admin.shared;
-    let drained = shared.drained.lock().clone();
+    let drained = shared.proxy.drained.lock().clone();
     let servers: Vec<Value> = shared
+        .proxy
         .registry
         .destinations()
         .into_iter()
@@ -444,7 +445,7 @@ async fn servers(State(admin): State<Admin>) -> Response {
             json!({
                 "name": name,
                 "addresses": addresses,
-                "state": shared.registry.state(&name).name(),
+                "state": shared.proxy.registry.state(&name).name(),
                 "drained": drained.contains(&name),
                 "connections": counted.len(),
                 "requests": sum(|counters| counters.requests.get()),
@@ -526,10 +527,10 @@ struct ServerQuery {
 
 fn order(State(admin): State<Admin>, body: &Posted, order: AdminState) -> Answer {
     let named: ServerQuery = body.read()?;
-    let known = admin.shared.registry.destinations();
+    let known = admin.shared.proxy.registry.destinations();
     let names: Vec<&str> = known.iter().map(|(name, _)| name.as_str()).collect();
     // Accept the name of a drained server even if it has left its pool since it was drained.
-    let is_drained = admin.shared.drained.lock().contains(&named.server);
+    let is_drained = admin.shared.proxy.drained.lock().contains(&named.server);
     if !is_drained && !names.contains(&named.server.as_str()) {
         return Err(bad(unknown("server", &named.server, &names)));
     }
@@ -553,7 +554,7 @@ async fn spool(State(admin): State<Admin>) -> Response {
 }
 
 fn pending(admin: &Admin) -> Invalidations {
-    let invalidations = &admin.shared.invalidations;
+    let invalidations = &admin.shared.proxy.invalidations;
     let (disk_bytes, _) = invalidations.disk();
     let write_error = admin.shared.state_error();
     let directory = recorder::state_directory(&admin.shared).and_then(|path| std::path::absolute(path).ok());
@@ -605,7 +606,7 @@ struct DiscardQuery {
 
 async fn discard(State(admin): State<Admin>, body: Posted) -> Answer {
     let wanted: DiscardQuery = body.read()?;
-    let invalidations = &admin.shared.invalidations;
+    let invalidations = &admin.shared.proxy.invalidations;
     let mut found = admin.shared.pending();
     found.retain(|status| {
         let is_in_pool = wanted.pool.as_ref().is_none_or(|pool| *pool == status.pool);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use admin_api::overload::{AtServer, Recent, SECONDS};
 use parking_lot::Mutex;
 
+use crate::control::shared::Shared;
 use crate::counters::{Registry, ServerCounters};
-use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::request::Op;
 
@@ -57,7 +57,7 @@ impl Readings {
         let shared = Arc::clone(shared);
         tokio::spawn(async move {
             loop {
-                kept.add(reading(&shared.registry));
+                kept.add(reading(&shared.proxy.registry));
                 shared.next_beat(Duration::from_secs(1)).await;
             }
         });

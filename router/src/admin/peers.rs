@@ -10,8 +10,8 @@ use serde_json::Value;
 use service::admin::{Token, client};
 
 use super::Admin;
+use crate::control::shared::Shared;
 use crate::role::Role;
-use crate::shared::Shared;
 
 /// The most other routers that are asked for their figures.
 pub(crate) const ASKED_MAX: usize = 64;
@@ -29,7 +29,7 @@ pub(crate) struct Other {
 }
 
 pub(crate) fn others(admin: &Admin) -> Vec<Other> {
-    let Some(cluster) = &admin.shared.cluster else {
+    let Some(cluster) = &admin.shared.proxy.cluster else {
         return Vec::new();
     };
     let view = cluster.asked_view();
@@ -58,9 +58,9 @@ pub(crate) fn share_machine(one: &str, other: &str) -> bool {
 
 /// How many routers have lately used the same servers, unless a coordinator lists the routers.
 pub(crate) fn unlisted(shared: &Shared) -> usize {
-    match shared.cluster {
+    match shared.proxy.cluster {
         Some(_) => 0,
-        None => shared.server_lists.other_routers(),
+        None => shared.proxy.server_lists.other_routers(),
     }
 }
 
@@ -135,7 +135,15 @@ pub(crate) async fn post_to_all(others: &[Other], path: &str, body: &str) {
 
 /// Asks the router that leads changes. `None` if that is this router, or if it does not answer.
 pub(crate) async fn ask_leader(admin: &Admin, path: &str) -> Option<Value> {
-    let leader = admin.shared.cluster.as_ref()?.view.lock().leader()?.to_owned();
+    let leader = admin
+        .shared
+        .proxy
+        .cluster
+        .as_ref()?
+        .view
+        .lock()
+        .leader()?
+        .to_owned();
     let leader = others(admin).into_iter().find(|other| other.process == leader)?;
     leader.ask(0, path).await.ok()
 }

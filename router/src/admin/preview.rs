@@ -9,9 +9,9 @@ use servers::server::{Address, Server};
 
 use super::probe::{Contents, is_proxy, lacks_to_give, lacks_to_take, probe};
 use crate::control::expected_seconds;
+use crate::control::shared::Shared;
 use crate::route::pool::checked::{PoolView, Usage};
 use crate::route::pool::hash::ring::KeyRing;
-use crate::shared::Shared;
 
 /// How many made-up keys are placed. The shares are then exact to about half a point.
 const SAMPLES: u32 = 20_000;
@@ -110,7 +110,7 @@ pub(super) async fn of(
             is_proxy: proxies[place],
             lacks: lacks[place],
             foreign_items: foreign_items(place),
-            is_shared: !shared.settings.own_keys.are_all(),
+            is_shared: !shared.proxy.settings.own_keys.are_all(),
             bytes: memory(place).map(|(used, _)| used),
             limit_bytes: memory(place).map(|(_, limit)| limit),
             bytes_after: outcome.as_ref().map(|outcome| outcome.bytes[place]),
@@ -139,7 +139,7 @@ pub(super) async fn of(
             let moving = outcome.given.iter().zip(held);
             expected_seconds(
                 &Vec::from_iter(moving.map(|(share, held)| part_of(held, *share))),
-                shared.settings.warm_rate,
+                shared.proxy.settings.warm_rate,
             )
         }),
         servers: Vec::from_iter(described),

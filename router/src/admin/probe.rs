@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::control::holds_placeholders;
 use crate::control::observer::{Line, Reading};
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ROUND_TRIPS: usize = 5;
@@ -43,7 +43,7 @@ pub(super) struct Contents {
 }
 
 pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Contents> {
-    let tls = &shared.settings.tls;
+    let tls = &shared.proxy.settings.tls;
     let mut line = Line::open(server, tls, TIMEOUT).await?;
     let reading = match line.read().await {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
@@ -105,7 +105,9 @@ fn release(stats: &ServerStats) -> (String, Option<String>) {
 
 /// The shortest of a few round trips. A single one may have waited for this router's processor.
 pub(super) async fn round_trip(shared: &Shared, server: &Server) -> Option<Duration> {
-    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
+    let mut connection = connection(server, &shared.proxy.settings.tls, TIMEOUT)
+        .await
+        .ok()?;
     let mut shortest = Duration::MAX;
     let until = clock::now() + ROUND_TRIPS_WITHIN;
     for _ in 0..ROUND_TRIPS {
@@ -121,7 +123,9 @@ pub(super) async fn round_trip(shared: &Shared, server: &Server) -> Option<Durat
 
 /// What a server lacks to give its items to other servers. `None` also if it does not answer.
 pub(super) async fn lacks_to_give(shared: &Shared, server: &Server) -> Option<Lack> {
-    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
+    let mut connection = connection(server, &shared.proxy.settings.tls, TIMEOUT)
+        .await
+        .ok()?;
     if !connection
         .version()
         .await
@@ -136,13 +140,15 @@ pub(super) async fn lacks_to_give(shared: &Shared, server: &Server) -> Option<La
 
 /// What a server lacks to take the items of other servers. `None` also if it does not answer.
 pub(super) async fn lacks_to_take(shared: &Shared, server: &Server) -> Option<Lack> {
-    let mut connection = connection(server, &shared.settings.tls, TIMEOUT).await.ok()?;
+    let mut connection = connection(server, &shared.proxy.settings.tls, TIMEOUT)
+        .await
+        .ok()?;
     (!holds_placeholders(&mut connection, server).await.ok()?).then_some(Lack::Claims)
 }
 
 /// Whether a server forwards requests to others. False if it does not answer.
 pub(super) async fn is_proxy(shared: &Shared, server: &Server) -> bool {
-    let asked = timeout(TIMEOUT, shared.invalidations.is_proxy(server)).await;
+    let asked = timeout(TIMEOUT, shared.proxy.invalidations.is_proxy(server)).await;
     matches!(asked, Ok(Ok(true)))
 }
 

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use servers::clock;
 
+use crate::control::shared::Shared;
 use crate::counters::ConnectionCounters;
-use crate::shared::Shared;
 
 /// The figures cover at least this time and this many gets, or else all readings.
 const WINDOW: Duration = Duration::from_secs(25);
@@ -59,8 +59,8 @@ impl Reads {
 
 #[expect(clippy::cast_precision_loss, reason = "for rates")]
 pub(super) fn counted(shared: &Shared) -> ByPool {
-    let config = shared.config.load();
-    let destinations = BTreeMap::from_iter(shared.registry.destinations());
+    let config = shared.proxy.config.load();
+    let destinations = BTreeMap::from_iter(shared.proxy.registry.destinations());
     let pools = config.pools.iter().map(|view| {
         let mut reads = Reads::default();
         for server in &view.pool.servers {
@@ -72,8 +72,8 @@ pub(super) fn counted(shared: &Shared) -> ByPool {
         }
         // These counters also outlast a server, and include the near cache.
         if config.pools.len() == 1 {
-            reads.hits = shared.registry.sum(|worker| worker.get_hits.get()) as f64;
-            reads.misses = shared.registry.sum(|worker| worker.get_misses.get()) as f64;
+            reads.hits = shared.proxy.registry.sum(|worker| worker.get_hits.get()) as f64;
+            reads.misses = shared.proxy.registry.sum(|worker| worker.get_misses.get()) as f64;
         }
         (view.pool.name.clone(), reads)
     });

@@ -8,8 +8,8 @@ use servers::clock;
 
 use super::misses::places;
 use super::reads;
+use crate::control::shared::Shared;
 use crate::route::pool::checked::PoolView;
-use crate::shared::Shared;
 
 /// The requests in the logs of all pools together: 960 KiB.
 const REQUESTS_MAX: usize = 49_152;
@@ -55,7 +55,7 @@ pub(super) fn replicas(view: &PoolView) -> usize {
 
 /// Whether the servers' own misses differ from those of the clients, or the pool is that of members.
 pub(super) fn is_modelled(shared: &Shared, view: &PoolView) -> bool {
-    replicas(view) > 1 || shared.settings.member.is_some()
+    replicas(view) > 1 || shared.proxy.settings.member.is_some()
 }
 
 /// The number of items on the server with a name, if it has reported that.
@@ -74,9 +74,9 @@ impl Logs {
     /// Logs what the workers have sampled. Call it every second.
     #[expect(clippy::cast_precision_loss, reason = "a few thousand requests")]
     pub(super) fn update(&mut self, shared: &Shared, items_on: Items<'_>) {
-        let config = shared.config.load_full();
+        let config = shared.proxy.config.load_full();
         let views = Vec::from_iter(config.pools.iter().filter(|view| is_modelled(shared, view)));
-        let (tapped, tap_level) = shared.registry.tap.take();
+        let (tapped, tap_level) = shared.proxy.registry.tap.take();
         if !self.has_pools(&views) {
             self.begin(shared, &views);
         } else if !tapped.is_empty() {
@@ -116,7 +116,7 @@ impl Logs {
             pool.log.expire(clock::micros() / 1000);
         }
         let level = self.pools.values().map(|pool| pool.log.level()).min();
-        shared.registry.tap.set_level(level);
+        shared.proxy.registry.tap.set_level(level);
     }
 
     fn has_pools(&self, views: &[&PoolView]) -> bool {

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::body::Posted;
 use super::peers::{others, post_to_all};
 use super::{Admin, Refusal, answer, bad};
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) const PATH: &str = "/servers/stopping";
 /// How long the announcement can delay a stop. A member that misses it shows the outage as a failure.
@@ -31,8 +31,16 @@ struct Stopping {
 
 /// The name of a member's server in its pool.
 pub(super) fn own_server(shared: &Shared) -> Option<String> {
-    let own = shared.settings.member.as_ref()?.borrow().member.server.clone()?;
-    let config = shared.config.load();
+    let own = shared
+        .proxy
+        .settings
+        .member
+        .as_ref()?
+        .borrow()
+        .member
+        .server
+        .clone()?;
+    let config = shared.proxy.config.load();
     let mut servers = config.servers().map(|(_, server)| server);
     let server = servers.find(|server| server.address.to_string() == own.address)?;
     Some(server.name.clone())
@@ -50,12 +58,12 @@ pub(crate) async fn announce(admin: &Admin) {
 /// `POST /servers/stopping`
 pub(super) async fn note(State(admin): State<Admin>, body: Posted) -> Result<Response, Refusal> {
     let Stopping { server } = body.read()?;
-    let config = admin.shared.config.load();
+    let config = admin.shared.proxy.config.load();
     let is_known = |name: &String| config.servers().any(|(_, known)| known.name == *name);
     if !is_known(&server) {
         return Err(bad(format!("there is no server {server}")));
     }
-    let mut stops = admin.shared.registry.stops.lock();
+    let mut stops = admin.shared.proxy.registry.stops.lock();
     stops.retain(|name, _| is_known(name));
     stops.insert(server.clone(), Tick::from_micros(clock::micros()));
     Ok(answer(StatusCode::OK, &json!({"stopping": server})))

@@ -4,13 +4,13 @@
 use admin_api::promises::Unkept;
 use coordination::records::{Routes, View};
 
+use crate::control::shared::Shared;
 use crate::route::tree::Config;
-use crate::shared::Shared;
 
 /// The reasons, if the router uses `config`.
 pub(super) fn promises(shared: &Shared, config: &Config) -> Vec<Unkept> {
-    let other_routes = (shared.cluster.as_ref()).and_then(|cluster| other_routes(&cluster.view.lock()));
-    let reasons = (shared.server_lists.strangers().into_iter())
+    let other_routes = (shared.proxy.cluster.as_ref()).and_then(|cluster| other_routes(&cluster.view.lock()));
+    let reasons = (shared.proxy.server_lists.strangers().into_iter())
         .chain(other_routes)
         .chain(uncleaned_server(shared));
     let mut unkept = config.promises().unkept();
@@ -46,7 +46,7 @@ fn are_left(view: &View, routes: &Routes) -> bool {
 }
 
 fn uncleaned_server(shared: &Shared) -> Option<(String, &'static str)> {
-    let uncleaned = shared.change.uncleaned.lock().clone();
+    let uncleaned = shared.proxy.uncleaned.lock().clone();
     let (name, noted) = shared.pending().into_iter().find_map(|status| {
         let noted = *uncleaned.get(&status.server)?;
         let has_restarted = status.started_unix.is_some_and(|started| started >= noted.unix);

@@ -12,13 +12,13 @@ use servers::server::{Address, Server, unpinned};
 use super::error::ChangeError;
 use super::layout::{Layout, Placement, Records, SCATTERED, special_kind};
 use super::machines::Machines;
+use crate::control::shared::Shared;
 use crate::route::config::check::ConfigError;
 use crate::route::config::definition::{Definition, KnownSettings};
 use crate::route::config::live_state::{LiveState, Pinned};
 use crate::route::pool::checked::PoolView;
 use crate::route::pool::transition::{Moving, Transitions};
 use crate::route::tree::Config;
-use crate::shared::Shared;
 
 /// Maximum number of earlier configurations to keep, and of cached placements (hash and server list) per pool.
 const EARLIER_MAX: usize = 8;
@@ -62,7 +62,7 @@ impl Builder {
 
     /// Validates a configuration as it is written, ignoring changes of servers in progress and ejected servers.
     pub(super) fn check(&self, definition: &Definition) -> Result<Config, ConfigError> {
-        self.check_with(definition, self.shared.live.clone())
+        self.check_with(definition, self.shared.proxy.live.clone())
     }
 
     fn with_names(&self, mut live: LiveState) -> LiveState {
@@ -85,8 +85,13 @@ impl Builder {
 
     fn check_with(&self, definition: &Definition, live: LiveState) -> Result<Config, ConfigError> {
         let live = self.with_names(live);
-        let epoch = self.shared.config.load().epoch + 1;
-        Config::check(definition.clone(), &self.shared.settings.defaults, &live, epoch)
+        let epoch = self.shared.proxy.config.load().epoch + 1;
+        Config::check(
+            definition.clone(),
+            &self.shared.proxy.settings.defaults,
+            &live,
+            epoch,
+        )
     }
 
     /// Caches the hashed pools of `config`, so that they can be found later by their hash and server list.
@@ -175,7 +180,7 @@ impl Builder {
             fenced: Arc::new(fenced.map(|(pool, _)| pool.clone()).collect()),
             ejected: self.shared.ejected.load_full(),
             transitions: Arc::new(self.transitions(base, layout, records)),
-            ..self.shared.live.clone()
+            ..self.shared.proxy.live.clone()
         };
         let recorded = |pool: &str, written: &Placement| {
             let record = records.get(layout.record_of(pool)?)?;

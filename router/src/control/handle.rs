@@ -16,10 +16,10 @@ use super::driver::{Driver, report_failure, resolve};
 use super::error::ChangeError;
 use super::watched_file::ConfigFile;
 use super::workers::Workers;
+use crate::control::shared::Shared;
 use crate::route::config::definition::Definition;
 use crate::route::config::live_state::LiveState;
 use crate::route::tree::{Config, NAMES_ROUNDS};
-use crate::shared::Shared;
 use crate::upstream::connection::AdminState;
 use crate::worker::WorkerHandle;
 
@@ -84,18 +84,18 @@ impl Control {
         let mut progress = self.shared.change.progress.subscribe();
         let serves = async {
             let _ = progress
-                .wait_for(|progress| progress.since.is_some() && self.shared.gate.is_open())
+                .wait_for(|progress| progress.since.is_some() && self.shared.proxy.gate.is_open())
                 .await;
-            while !self.shared.invalidations.is_informed() {
+            while !self.shared.proxy.invalidations.is_informed() {
                 sleep(INFORMED_POLL).await;
             }
         };
-        if timeout(MEET_MAX, serves).await.is_err() && !self.shared.gate.is_open() {
+        if timeout(MEET_MAX, serves).await.is_err() && !self.shared.proxy.gate.is_open() {
             warn!(
                 "this router does not have its cluster's list of servers yet: gets are misses and writes fail until it does"
             );
         }
-        if self.shared.cluster.is_none() {
+        if self.shared.proxy.cluster.is_none() {
             let _ = timeout(APPLY_MAX, self.applied()).await;
         }
     }
@@ -114,10 +114,11 @@ impl Control {
         for _ in 0..NAMES_ROUNDS {
             let live = LiveState {
                 names: self.shared.names.table(),
-                ..self.shared.live.clone()
+                ..self.shared.proxy.live.clone()
             };
             // Ignore an invalid configuration here. The control loop validates it again and reports the error.
-            let Ok(config) = Config::check(definition.clone(), &self.shared.settings.defaults, &live, 0)
+            let Ok(config) =
+                Config::check(definition.clone(), &self.shared.proxy.settings.defaults, &live, 0)
             else {
                 return;
             };
@@ -155,6 +156,7 @@ impl Control {
     pub(crate) async fn change(&self, change: ListChange) -> Result<bool, ChangeError> {
         let definition = self
             .shared
+            .proxy
             .config
             .load()
             .with_servers(&change.pool, change.list.clone())?;
@@ -192,8 +194,8 @@ impl Control {
     /// Drains or undrains the server called `name`, or ends its TKO.
     pub(crate) fn order_server(&self, name: &str, order: AdminState) {
         match order {
-            AdminState::Drain => drop(self.shared.drained.lock().insert(name.to_owned())),
-            AdminState::Undrain => drop(self.shared.drained.lock().remove(name)),
+            AdminState::Drain => drop(self.shared.proxy.drained.lock().insert(name.to_owned())),
+            AdminState::Undrain => drop(self.shared.proxy.drained.lock().remove(name)),
             AdminState::Up => {}
         }
         let what = match order {
@@ -208,7 +210,7 @@ impl Control {
     /// Reloads the file of users that may log in. If the file is unreadable or invalid, the old users stay in
     /// effect.
     pub(crate) fn reread_users(&self) {
-        if let Some(users) = &self.shared.users
+        if let Some(users) = &self.shared.proxy.users
             && let Err(error) = users.reload()
         {
             warn!(file = %users.path().display(), %error, "cannot read the file of users: the router keeps using the old users");
@@ -250,7 +252,7 @@ impl Control {
     pub(crate) async fn reread(&self, mode: ReloadMode, lists: ListsInForce) {
         let Some(file) = self.file.clone() else {
             let shared = Arc::clone(&self.shared);
-            let _ = tokio::task::spawn_blocking(move || shared.settings.tls.reread(mode)).await;
+            let _ = tokio::task::spawn_blocking(move || shared.proxy.settings.tls.reread(mode)).await;
             return;
         };
         // Hold the lock, so that concurrent reloads apply versions of the file in the order in which they were
@@ -259,8 +261,8 @@ impl Control {
         let shared = Arc::clone(&self.shared);
         let watched = Arc::clone(&file);
         let read = tokio::task::spawn_blocking(move || {
-            let _ = shared.settings.tls.reread(mode);
-            watched.read(mode, &shared.settings.outside)
+            let _ = shared.proxy.settings.tls.reread(mode);
+            watched.read(mode, &shared.proxy.settings.outside)
         });
         match read.await {
             Ok(Some(Ok(source))) => {
@@ -270,7 +272,7 @@ impl Control {
                     .await
                     .is_ok()
                 {
-                    self.shared.status.lock().sources = sources;
+                    self.shared.proxy.status.lock().sources = sources;
                 }
             }
             Ok(Some(Err(error))) => report_failure(&self.shared, &error.into()),

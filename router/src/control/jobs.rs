@@ -22,8 +22,9 @@ use super::clean_ups::StaleKeys;
 use super::copy_keys::holds_placeholders;
 use super::machines::{Candidate, Comparison, Past};
 use super::same_server::{PROBE_MIN, expect_no_member, stats_of};
+use crate::control::shared::Shared;
 use crate::server_lists::other_routers;
-use crate::shared::{Shared, Uncleaned};
+use crate::shared::Uncleaned;
 
 /// How often the router checks whether a server that holds replicas has restarted or was flushed.
 const WATCH_TICK: Duration = Duration::from_millis(500);
@@ -48,20 +49,21 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> Outcome {
 }
 
 async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
-    let tls = &shared.settings.tls;
+    let tls = &shared.proxy.settings.tls;
     if shared
+        .proxy
         .invalidations
         .strangers()
         .contains(&server.address.to_string())
     {
         return Err(io::Error::other("it has items that this cluster does not know"));
     }
-    if shared.invalidations.is_proxy(server).await? {
+    if shared.proxy.invalidations.is_proxy(server).await? {
         return Ok(Outcome::Proxy);
     }
     let stats = ServerStats::ask(&mut open(server, tls).await?).await?;
     let are_saved = stats.process.is_restored;
-    if are_saved && shared.invalidations.has_saved_items(&stats) {
+    if are_saved && shared.proxy.invalidations.has_saved_items(&stats) {
         // These items are the cluster's own, so emptying the server needs no operator. It has missed writes.
         return Ok(Outcome::Items { count: 0, are_saved });
     }
@@ -84,10 +86,15 @@ async fn count_items(shared: &Shared, server: &Server) -> io::Result<Outcome> {
 
 /// Fails if `server` is not in use, and its `stats` are those of a server in use that has another address.
 async fn expect_new(shared: &Shared, server: &Server, stats: &ServerStats) -> Result<(), String> {
-    let config = shared.config.load_full();
+    let config = shared.proxy.config.load_full();
     let members = Vec::from_iter(config.servers().map(|(_, member)| Arc::clone(member)));
     let is_used = members.iter().any(|member| member.address == server.address);
-    match is_used || !shared.invalidations.has_met_elsewhere(&server.address, stats) {
+    match is_used
+        || !shared
+            .proxy
+            .invalidations
+            .has_met_elsewhere(&server.address, stats)
+    {
         true => Ok(()),
         false => expect_no_member(shared, server, &members).await,
     }
@@ -106,7 +113,7 @@ pub(super) async fn compare_machines(
         ..server.clone()
     };
     let (old, new) = tokio::join!(biased; stats_of(shared, server), stats_of(shared, &candidate));
-    let config = shared.config.load_full();
+    let config = shared.proxy.config.load_full();
     let others = || {
         config
             .servers()
@@ -116,7 +123,12 @@ pub(super) async fn compare_machines(
     let is_young = |stats: &ServerStats| stats.process.uptime_seconds.unwrap_or(0) < REUSED_WITHIN.as_secs();
     let old = old.filter(|stats| !(past.is_old_taken && is_young(stats)));
     let is_taken = others().any(|other| other.at == candidate.at);
-    let was_another = |stats: &ServerStats| shared.invalidations.has_met_elsewhere(&server.address, stats);
+    let was_another = |stats: &ServerStats| {
+        shared
+            .proxy
+            .invalidations
+            .has_met_elsewhere(&server.address, stats)
+    };
     let was_left = past.was_left || is_taken || new.as_ref().is_some_and(was_another);
     let is_like_old = |stats: &ServerStats| {
         old.as_ref()
@@ -136,7 +148,7 @@ pub(super) async fn compare_machines(
         Some(stats) if !stats.counts_items || has_id(&stats) && is_like_old(&stats) => Candidate::Alike,
         Some(_) if is_taken && old.is_some() => Candidate::Foreign,
         Some(stats) if !has_items(shared, &candidate, &stats).await => Candidate::Empty,
-        Some(stats) => match shared.invalidations.origin(&server.address, &stats) {
+        Some(stats) => match shared.proxy.invalidations.origin(&server.address, &stats) {
             Origin::Met if was_left && !has_id(&stats) => Candidate::Left,
             Origin::New if was_left && !has_id(&stats) && old.is_none() => Candidate::Left,
             Origin::Met if !is_like_old(&stats) => Candidate::Own,
@@ -155,7 +167,7 @@ async fn has_items(shared: &Shared, server: &Server, stats: &ServerStats) -> boo
         0 => false,
         // memcached counts flushed items until it has reclaimed them, but does not list them.
         count if count <= ROUTERS_ITEMS_MAX || stats.flushes > 0 => {
-            has_items_of_clients(server, &shared.settings.tls)
+            has_items_of_clients(server, &shared.proxy.settings.tls)
                 .await
                 .unwrap_or(true)
         }
@@ -186,13 +198,13 @@ pub(super) async fn watch(shared: &Shared, server: &Server, last: Option<Outcome
     let poll = async {
         if timeout(
             server.connect_timeout + time_limit,
-            shared.invalidations.is_proxy(server),
+            shared.proxy.invalidations.is_proxy(server),
         )
         .await??
         {
             return Ok(Outcome::Proxy);
         }
-        let mut connection = connection(server, &shared.settings.tls, time_limit).await?;
+        let mut connection = connection(server, &shared.proxy.settings.tls, time_limit).await?;
         if !holds_placeholders(&mut connection, server).await? {
             return Ok(Outcome::Refused(format!(
                 "{} cannot accept migrated items",
@@ -217,12 +229,16 @@ pub(super) async fn clean(shared: &Shared, server: &Server, stale: StaleKeys, or
     let name = &server.name;
     let emptied = stale.keeps_nothing();
     let is_awaited = order.pace == Pace::Hurry;
-    let swept = shared.invalidations.sweep(server, Arc::new(stale), order).await;
+    let swept = shared
+        .proxy
+        .invalidations
+        .sweep(server, Arc::new(stale), order)
+        .await;
     if is_awaited && matches!(swept, Swept::Proxy | Swept::Refused(_)) {
         let unix = clock::unix().as_secs();
         let is_proxy = swept == Swept::Proxy;
-        let config = shared.config.load();
-        let mut uncleaned = shared.change.uncleaned.lock();
+        let config = shared.proxy.config.load();
+        let mut uncleaned = shared.proxy.uncleaned.lock();
         uncleaned.retain(|name, _| config.servers().any(|(_, server)| server.name == *name));
         uncleaned.insert(name.clone(), Uncleaned { unix, is_proxy });
     }
@@ -286,8 +302,8 @@ pub(super) async fn expect_its_own(
 
 /// Lists a server's keys. Returns how many of them a cleanup would delete, and the total.
 async fn survey(shared: &Shared, server: &Server, stale: &StaleKeys) -> Result<(u64, u64), InspectError> {
-    let tls = &shared.settings.tls;
-    if shared.invalidations.is_proxy(server).await? {
+    let tls = &shared.proxy.settings.tls;
+    if shared.proxy.invalidations.is_proxy(server).await? {
         return Ok((0, 0));
     }
     let mut list = KeyList::begin(open(server, tls).await?).await?;
@@ -296,7 +312,7 @@ async fn survey(shared: &Shared, server: &Server, stale: &StaleKeys) -> Result<(
     while let Some(line) = list.next().await? {
         if let Some(key) = listed_key(&line).filter(|key| !invalidation::is_routers_item(key)) {
             all += 1;
-            foreign += u64::from(stale.is_due(&key) && shared.settings.own_keys.have(&key));
+            foreign += u64::from(stale.is_due(&key) && shared.proxy.settings.own_keys.have(&key));
         }
     }
     Ok((foreign, all))

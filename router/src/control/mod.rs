@@ -10,6 +10,10 @@
 //!                                    decisions::decide
 //! ```
 
+pub(crate) mod change_status;
+
+pub(crate) mod shared;
+
 mod command;
 mod copy_limit;
 mod delayed_flush;

@@ -12,7 +12,7 @@ use servers::plain::connection;
 use servers::server::Server;
 use tracing::warn;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// The least time that a probe waits for a server, in addition to the connect timeout.
 pub(super) const PROBE_MIN: Duration = Duration::from_secs(1);
@@ -22,7 +22,9 @@ const PROOF: &str = "hearth.notices.same.";
 /// `None` if the server does not answer. The result is empty if it has no `stats`, as some proxies.
 pub(super) async fn stats_of(shared: &Shared, server: &Server) -> Option<ServerStats> {
     let timeout = server.server_timeout.max(PROBE_MIN);
-    let mut connection = connection(server, &shared.settings.tls, timeout).await.ok()?;
+    let mut connection = connection(server, &shared.proxy.settings.tls, timeout)
+        .await
+        .ok()?;
     match ServerStats::ask(&mut connection).await {
         Ok(stats) => Some(stats),
         Err(error) => (error.kind() != io::ErrorKind::TimedOut).then(ServerStats::default),
@@ -37,7 +39,7 @@ const fn is_cache(stats: &ServerStats) -> bool {
 /// stored in `own` decides.
 async fn are_one(shared: &Shared, own: (&Server, &ServerStats), other: (&Server, &ServerStats)) -> bool {
     let prove = async {
-        let tls = &shared.settings.tls;
+        let tls = &shared.proxy.settings.tls;
         let timeout = own.0.server_timeout.max(PROBE_MIN);
         let mut own = connection(own.0, tls, timeout).await?;
         let mut other = connection(other.0, tls, timeout).await?;

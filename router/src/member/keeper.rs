@@ -124,7 +124,7 @@ impl Keeper<'_> {
         let can_write = of_disk.is_none()
             && !self.has_save_failed
             && !self.has_promotion_failed
-            && shared.invalidations.disk().1.is_none();
+            && shared.proxy.invalidations.disk().1.is_none();
         let may_lead =
             is_listed && can_write && self.identity.is_proven && !is_stopping.load(Ordering::Relaxed);
         presence.send_modify(|own| own.may_lead = may_lead);
@@ -255,6 +255,7 @@ impl Keeper<'_> {
     fn record(&self) -> Option<(PoolRecord, bool)> {
         let shared = &self.membership.shared;
         let cluster = shared
+            .proxy
             .cluster
             .as_ref()
             .filter(|cluster| cluster.trouble.lock().is_none())?;
@@ -273,7 +274,7 @@ impl Keeper<'_> {
         if is_idle {
             return Some(record);
         }
-        let view = Arc::clone(&self.membership.shared.cluster.as_ref()?.view.lock());
+        let view = Arc::clone(&self.membership.shared.proxy.cluster.as_ref()?.view.lock());
         let want = &view.wants.get(POOL)?.record;
         let lacks_own =
             (want.servers.iter()).any(|server| server.name == own.name && server.address != own.address);

@@ -15,7 +15,7 @@ use super::identity::{Identity, POOL, addresses_of};
 use super::neighbours::Surveyor;
 use super::pauses::Pauses;
 use crate::control::Control;
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 use crate::upstream::own_server::OwnServer;
 
 /// A running member.
@@ -73,12 +73,19 @@ impl Membership {
 
     /// The servers by which the router places keys, also without its coordinator.
     pub(super) fn ring(&self) -> Option<ResizeRecord> {
-        self.shared.cluster.as_ref()?.rings.lock().get(POOL).cloned()
+        self.shared
+            .proxy
+            .cluster
+            .as_ref()?
+            .rings
+            .lock()
+            .get(POOL)
+            .cloned()
     }
 
     /// Whether the last records had a running router of 0.5.0 or older.
     pub(super) fn has_earlier_release(&self) -> bool {
-        let cluster = self.shared.cluster.as_ref();
+        let cluster = self.shared.proxy.cluster.as_ref();
         cluster.is_some_and(|cluster| cluster.view.lock().too_old().next().is_some())
     }
 }

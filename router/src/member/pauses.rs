@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use servers::clock;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 const TICK: Duration = Duration::from_millis(500);
 const GAP_MAX: Duration = Duration::from_millis(1200);

@@ -50,7 +50,7 @@ impl Membership {
         let mut quorum = Quorum::default();
         let mut progress = shared.change.progress.subscribe();
         loop {
-            let ring = if shared.settings.needs_half {
+            let ring = if shared.proxy.settings.needs_half {
                 self.ring()
             } else {
                 None
@@ -61,11 +61,14 @@ impl Membership {
             };
             let majority = self.check_quorum(&ring, &mut quorum).await;
             let reach = quorum.reach();
-            shared.invalidations.set_majority(if reach == Reach::Minority {
-                Majority::Lost
-            } else {
-                majority
-            });
+            shared
+                .proxy
+                .invalidations
+                .set_majority(if reach == Reach::Minority {
+                    Majority::Lost
+                } else {
+                    majority
+                });
             if *shared.reach.borrow() != reach && shared.reach.send_replace(reach) == Reach::Minority {
                 info!(event = "minority_ended", "this member serves again");
             }
@@ -80,7 +83,7 @@ impl Membership {
             quorum.on_enough();
             return Majority::NotNeeded;
         }
-        let polled = self.shared.invalidations.polled_servers();
+        let polled = self.shared.proxy.invalidations.polled_servers();
         let answering = polled
             .iter()
             .filter(|(_, answers)| **answers)
@@ -90,7 +93,7 @@ impl Membership {
         // In a large pool, only a few servers are polled.
         let is_quiet = answering.len() == polled.len() && !polled.is_empty() && !self.lacks_a_router();
         let is_excused = self.alone_with.lock().is_some();
-        let answered_since = self.shared.invalidations.half_answered_since();
+        let answered_since = self.shared.proxy.invalidations.half_answered_since();
         let are_recent = answered_since.is_some_and(|since| began < since + POLLS_COUNT_FOR);
         if quorum.reach() == Reach::Enough
             && !is_excused
@@ -123,6 +126,7 @@ impl Membership {
     fn lacks_a_router(&self) -> bool {
         let view = self
             .shared
+            .proxy
             .cluster
             .as_ref()
             .map(|cluster| std::sync::Arc::clone(&cluster.view.lock()));
@@ -133,7 +137,7 @@ impl Membership {
     /// Whether the member has read the others' pending deletes from the servers that have `answered`, and follows the
     /// newest coordinator.
     async fn has_caught_up(&self, answered: &BTreeSet<String>) -> bool {
-        let polled = self.shared.invalidations.polled_servers();
+        let polled = self.shared.proxy.invalidations.polled_servers();
         let Some(role) = &self.shared.role else {
             return false;
         };
@@ -151,7 +155,7 @@ impl Membership {
         let Some(ring) = self.ring() else {
             return false;
         };
-        if !self.shared.settings.needs_half {
+        if !self.shared.proxy.settings.needs_half {
             return false;
         }
         let answered = self.probe(&ring).await;

@@ -3,8 +3,8 @@
 use service::exposition::Exposition;
 use service::metrics;
 
+use crate::control::shared::Shared;
 use crate::counters::{WORKER_COUNTERS, WorkerCounters};
-use crate::shared::Shared;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
 use crate::wire::request::Op;
@@ -15,15 +15,15 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
         .filter(|counter| !counter.metric.is_empty())
     {
         let kind = if counter.is_gauge() { "gauge" } else { "counter" };
-        let sum = shared.registry.sum(|worker| (counter.of)(worker).get());
+        let sum = shared.proxy.registry.sum(|worker| (counter.of)(worker).get());
         page.metric(counter.metric, kind, counter.about);
         page.record(&[], sum);
     }
-    let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.registry.sum(of);
-    let settings = &shared.settings;
-    let (near_bytes, near_limit) = shared.live.near_caches.bytes();
-    let (tokens, rerouted) = shared.live.leases.counts();
-    let misses = shared.live.guards.figures();
+    let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.proxy.registry.sum(of);
+    let settings = &shared.proxy.settings;
+    let (near_bytes, near_limit) = shared.proxy.live.near_caches.bytes();
+    let (tokens, rerouted) = shared.proxy.live.leases.counts();
+    let misses = shared.proxy.live.guards.figures();
     let failures = UpstreamError::ALL.map(|error| (error.name(), sum(&|worker| worker.failures.get(error))));
     metrics! { page;
         gauge "router_client_connections_limit" = settings.conn_limit, "Limit of client connections (--conn-limit)";

@@ -6,10 +6,10 @@ use admin_api::member::Code;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn member(page: &mut Exposition, shared: &Shared) {
-    let Some(presence) = &shared.settings.member else {
+    let Some(presence) = &shared.proxy.settings.member else {
         return;
     };
     let is_full = (presence.borrow().member.problems.iter()).any(|problem| problem.code == Code::DiskFull);
@@ -20,7 +20,9 @@ pub(super) fn member(page: &mut Exposition, shared: &Shared) {
 }
 
 pub(super) fn cluster(page: &mut Exposition, shared: &Shared) {
-    let Some(cluster) = &shared.cluster else { return };
+    let Some(cluster) = &shared.proxy.cluster else {
+        return;
+    };
     let view = Arc::clone(&cluster.view.lock());
     let rings = cluster.rings.lock();
     metrics! { page;

@@ -6,7 +6,7 @@ use service::histogram::Totals;
 use service::metrics;
 
 use super::latency::histogram;
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn database(page: &mut Exposition, shared: &Shared) {
     let database = shared.database.as_ref();
@@ -15,7 +15,7 @@ pub(super) fn database(page: &mut Exposition, shared: &Shared) {
         .map(|database| &database.log);
     let positions = database.and_then(|database| database.positions.as_ref());
     let (lost, refused) = {
-        let backups = shared.live.markers.backups.lock();
+        let backups = shared.proxy.live.markers.backups.lock();
         (backups.lost, backups.refused)
     };
     // Always export these metrics, because alert rules refer to them.

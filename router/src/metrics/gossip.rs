@@ -4,7 +4,7 @@ use gossip::Figures;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn gossip(page: &mut Exposition, shared: &Shared) {
     let clusters = shared.names.clusters().seen();

@@ -5,7 +5,7 @@ use servers::clock;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
     type Of = fn(&PendingStatus) -> u64;
@@ -54,16 +54,16 @@ pub(super) fn invalidations(page: &mut Exposition, shared: &Shared) {
             page.record(&labels, of(status));
         }
     }
-    let (disk_bytes, _) = shared.invalidations.disk();
+    let (disk_bytes, _) = shared.proxy.invalidations.disk();
     metrics! { page;
         gauge "router_spool_bytes" = disk_bytes, "Size of the files with pending deletes";
-        gauge "router_spool_limit_bytes" = shared.invalidations.limits.limit_bytes,
+        gauge "router_spool_limit_bytes" = shared.proxy.invalidations.limits.limit_bytes,
             "Size limit for the pending deletes of all servers (--spool-limit)";
         gauge "router_spool_failed" = u8::from(shared.state_error().is_some()),
             "1 if the last write to the state directory failed, or the default one cannot be used";
-        gauge "router_spool_writes_queued" = shared.invalidations.waiting(),
+        gauge "router_spool_writes_queued" = shared.proxy.invalidations.waiting(),
             "Requests that wait until their pending deletes are written";
-        counter "router_invalidations_overdue_total" = shared.invalidations.overdue(),
+        counter "router_invalidations_overdue_total" = shared.proxy.invalidations.overdue(),
             "Requests that were answered before their pending deletes were saved and known to the other routers";
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use servers::health::ServerState;
 use service::exposition::Exposition;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn local_reads(page: &mut Exposition, shared: &Shared) {
     page.metric(
@@ -14,11 +14,11 @@ pub(super) fn local_reads(page: &mut Exposition, shared: &Shared) {
         "gauge",
         "Share of this router's gets that a server would get with even keys and equal weights. Only for pools with replicas and zones",
     );
-    let config = shared.config.load();
+    let config = shared.proxy.config.load();
     let pools = config.pools.iter();
     for view in pools.filter(|view| view.replicas() > 1 && view.pool.zones.iter().any(Option::is_some)) {
         let servers = Vec::from_iter(view.pool.servers.iter().enumerate().map(|(place, server)| {
-            let state = shared.registry.state(&server.name);
+            let state = shared.proxy.registry.state(&server.name);
             Replica {
                 zone: view.pool.zones.get(place).and_then(Option::as_deref),
                 is_up: !matches!(state, ServerState::SoftTko | ServerState::HardTko),

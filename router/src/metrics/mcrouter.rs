@@ -5,9 +5,9 @@ use service::exposition::Exposition;
 use service::metrics;
 
 use super::by::By;
+use crate::control::shared::Shared;
 use crate::counters::ConnectionCounters;
 use crate::counters::recent::Rated;
-use crate::shared::Shared;
 use crate::stats;
 use crate::stats::results::Figures;
 use crate::wire::failure::UpstreamError;
@@ -20,11 +20,11 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         failed,
         requests,
         failovers,
-    } = Figures::read(shared);
+    } = Figures::read(&shared.proxy);
     let results = [&results[..], &failed].concat();
     let total = |&(name, rated): &(&'static str, Rated)| (name, rated.count);
     let rate = |&(name, rated): &(&'static str, Rated)| (name, rated.per_second);
-    let is = |wanted: &[ServerState], name: &str| wanted.contains(&shared.registry.state(name));
+    let is = |wanted: &[ServerState], name: &str| wanted.contains(&shared.proxy.registry.state(name));
     let count = |wanted: &[ServerState]| servers.groups.iter().filter(|(name, _)| is(wanted, name)).count();
     let only = |wanted: ServerState| {
         servers
@@ -38,10 +38,10 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
         .flat_map(|(_, counted)| counted.clone())
         .collect();
     let replies = |kind| servers.sum(|c| c.counters.results(kind));
-    let status = shared.status.lock().clone();
+    let status = shared.proxy.status.lock().clone();
     metrics! { page;
         gauge "mcrouter_up" = 1, "Always 1 while the router runs";
-        gauge "mcrouter_clients" = shared.registry.sum(|worker| worker.connections_open.get()), "Open client connections";
+        gauge "mcrouter_clients" = shared.proxy.registry.sum(|worker| worker.connections_open.get()), "Open client connections";
         counter "mcrouter_command_count" by "cmd" = commands.iter().map(total), "Requests of clients, by command";
         gauge "mcrouter_commands" by "cmd" = commands.iter().map(rate),
             "Requests of clients per second, by command. Average of the last 4 minutes";
@@ -56,7 +56,7 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
             "Requests of clients that were sent on, that were answered, and that have ended in success or in an error";
         gauge "mcrouter_request" by "type" = requests.iter().map(rate),
             "Requests of clients per second that were sent on, answered, successful or failed. Average of the last 4 minutes";
-        counter "mcrouter_asynclog_requests" = shared.invalidations.enqueued(),
+        counter "mcrouter_asynclog_requests" = shared.proxy.invalidations.enqueued(),
             "Deletes that a server missed. The router sends them when the server is back";
         counter "mcrouter_result_failover" by "reply" = failovers.iter().map(total),
             "Requests that were sent to another server after an error";
@@ -66,13 +66,13 @@ pub(super) fn mcrouter(page: &mut Exposition, shared: &Shared, servers: &By<'_>)
             ("closed", count(&[ServerState::Closed])),
             ("down", count(&[ServerState::SoftTko, ServerState::HardTko])),
         ], "Servers, by state";
-        gauge "mcrouter_duration_us" = shared.registry.recent_duration_us(),
+        gauge "mcrouter_duration_us" = shared.proxy.registry.recent_duration_us(),
             "Reply time of all servers. Moving average of about 64 requests of each thread";
         gauge "mcrouter_proxy_reqs_processing" = all.iter().map(|c| c.counters.inflight()).sum::<u64>(),
             "Requests that wait for a server's reply";
-        gauge "mcrouter_proxy_reqs_waiting" = shared.registry.sum(|worker| worker.suspended_requests.get()),
+        gauge "mcrouter_proxy_reqs_waiting" = shared.proxy.registry.sum(|worker| worker.suspended_requests.get()),
             "Requests in progress that need more than one server";
-        counter "mcrouter_dev_null_requests" = shared.registry.sum(|worker| worker.dev_null.get()),
+        counter "mcrouter_dev_null_requests" = shared.proxy.registry.sum(|worker| worker.dev_null.get()),
             "Requests that a NullRoute answered";
         gauge "mcrouter_config_last_success" = status.last_success_unix, "Unix time at which the current configuration was read";
         counter "mcrouter_config_failures" = status.failures, "Configurations that were refused because of an error";

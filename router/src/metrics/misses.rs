@@ -7,7 +7,7 @@ use miss_reason::ByReason;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// `events` has the number of events of each kind, and the hits that they have cost.
 pub(crate) fn misses(
@@ -16,7 +16,7 @@ pub(crate) fn misses(
     mut pools: BTreeMap<String, ByReason>,
     events: &BTreeMap<EventKind, (u64, u64)>,
 ) {
-    for view in &shared.config.load().pools {
+    for view in &shared.proxy.config.load().pools {
         pools.entry(view.pool.name.clone()).or_default();
     }
     page.metric(

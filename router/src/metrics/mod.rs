@@ -21,8 +21,8 @@ mod servers;
 
 use service::exposition::Exposition;
 
+use crate::control::shared::Shared;
 use crate::counters::ConnectionCounters;
-use crate::shared::Shared;
 use by::By;
 pub(crate) use misses::misses;
 pub(crate) use pools::servers_needed;
@@ -38,7 +38,7 @@ pub(crate) fn page(shared: &Shared) -> Exposition {
     clients::clients(&mut page, shared);
     prefixes::prefixes(&mut page, shared);
     process::configuration(&mut page, shared);
-    let destinations = shared.registry.destinations();
+    let destinations = shared.proxy.registry.destinations();
     let servers = destinations
         .iter()
         .map(|(name, counted)| (name.as_str(), counted.iter().collect()));

@@ -6,8 +6,8 @@ use service::metrics;
 
 use super::Destinations;
 use super::latency::histogram;
+use crate::control::shared::Shared;
 use crate::counters::pools::{Member, PoolSums};
-use crate::shared::Shared;
 use crate::stats::zones::{has_zones, members};
 use crate::wire::reply::Kind;
 use crate::wire::request::LatencyClass;
@@ -18,7 +18,7 @@ pub(super) fn pools(
     shared: &Shared,
     destinations: &Destinations,
 ) -> Vec<(String, PoolSums)> {
-    let config = shared.config.load();
+    let config = shared.proxy.config.load();
     let of_each = config.pools.iter();
     let of_each =
         Vec::from_iter(of_each.map(|view| (view.pool.name.as_str(), members(view, &config, destinations))));

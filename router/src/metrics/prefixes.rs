@@ -3,12 +3,13 @@
 use service::exposition::Exposition;
 use service::metrics;
 
+use crate::control::shared::Shared;
 use crate::counters::hot_keys::FOLLOW_EVERY;
 use crate::counters::prefixes::PrefixCounts;
-use crate::shared::Shared;
 
 pub(super) fn prefixes(page: &mut Exposition, shared: &Shared) {
     let named = shared
+        .proxy
         .registry
         .prefixes()
         .into_iter()

@@ -5,24 +5,24 @@ use std::sync::atomic::Ordering::Relaxed;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn process(page: &mut Exposition, shared: &Shared) {
     let process = service::system::own_usage().unwrap_or_default();
     metrics! { page;
         gauge "router_build_info" by "version" = [(service::version(), 1)], "Always 1. The label has the version of Hearth";
-        gauge "router_uptime_seconds" = shared.settings.started.elapsed().as_secs(), "Time since the start";
+        gauge "router_uptime_seconds" = shared.proxy.settings.started.elapsed().as_secs(), "Time since the start";
         gauge "process_resident_memory_bytes" = process.resident_bytes, "Resident memory";
         counter "process_cpu_seconds_total" = (process.user + process.system).as_secs_f64(), "CPU time, user and system";
     }
 }
 
 pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
-    let status = shared.status.lock().clone();
-    let config = shared.config.load();
+    let status = shared.proxy.status.lock().clone();
+    let config = shared.proxy.config.load();
     let progress = shared.change.progress.borrow().clone();
     let moving = &shared.change.moving;
-    let tls = shared.settings.tls.last_reload();
+    let tls = shared.proxy.settings.tls.last_reload();
     let (lookups, failures) = shared.names.counts();
     let standings = shared.names.standings();
     metrics! { page;
@@ -40,7 +40,7 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
             "Servers that may still hold stale values of moved keys. Clients do not read these values";
         gauge "router_ready" = u8::from(shared.why_unready().is_none()),
             "1 if the router serves, 0 while its list of servers is unknown or may be outdated";
-        gauge "router_differing_routers" = shared.server_lists.differing_routers(),
+        gauge "router_differing_routers" = shared.proxy.server_lists.differing_routers(),
             "Routers that use the same servers with another server list, for longer than --rollout-time";
         gauge "router_resize_phase" = progress.phase as u64,
             "Phase of the current resize: 0 none, 1 fence, 2 pull, 3 settle";
@@ -85,10 +85,10 @@ pub(super) fn configuration(page: &mut Exposition, shared: &Shared) {
         "gauge",
         "Unix time at which the router's certificate expires",
     );
-    for (to, file, end) in shared.settings.tls.ends() {
+    for (to, file, end) in shared.proxy.settings.tls.ends() {
         page.record(&[("to", to), ("file", &file.display().to_string())], end);
     }
-    let handshakes = shared.settings.tls.handshakes();
+    let handshakes = shared.proxy.settings.tls.handshakes();
     let help = "TLS handshakes with clients and servers, by result";
     page.metric("router_tls_handshakes_total", "counter", help);
     for (with, count) in [("clients", &handshakes.clients), ("servers", &handshakes.servers)] {

@@ -4,10 +4,10 @@ use invalidation::RegionStatus;
 use service::exposition::Exposition;
 use service::metrics;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 pub(super) fn regions(page: &mut Exposition, shared: &Shared) {
-    let regions = shared.live.outbox.statuses();
+    let regions = shared.proxy.live.outbox.statuses();
     let each = |of: fn(&RegionStatus) -> u64| {
         regions
             .iter()

@@ -3,9 +3,10 @@
 use service::exposition::Exposition;
 use service::metrics;
 
+use crate::control::change_status::PoolReplicas;
+use crate::control::shared::Shared;
 use crate::counters::pools::PoolSums;
 use crate::counters::write_paths::WritePath;
-use crate::shared::{PoolReplicas, Shared};
 
 pub(super) fn replicas(page: &mut Exposition, shared: &Shared, with_zones: &[(String, PoolSums)]) {
     let pools = shared.change.progress.borrow().replicas.clone();
@@ -37,7 +38,10 @@ pub(super) fn replicas(page: &mut Exposition, shared: &Shared, with_zones: &[(St
     );
     for write_path in WritePath::ALL {
         let (path, reason) = write_path.labels();
-        let writes = shared.registry.sum(|worker| worker.write_paths.get(write_path));
+        let writes = shared
+            .proxy
+            .registry
+            .sum(|worker| worker.write_paths.get(write_path));
         page.record(&[("path", path), ("reason", reason)], writes);
     }
 }

@@ -7,7 +7,7 @@ use service::metrics;
 
 use super::by::By;
 use super::latency::histogram;
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 use crate::stats;
 use crate::wire::failure::UpstreamError;
 use crate::wire::reply::Kind;
@@ -19,7 +19,7 @@ pub(super) fn servers(page: &mut Exposition, shared: &Shared, servers: &By<'_>) 
         "1 for the current state of the server, 0 for all other states",
     );
     for (name, _) in &servers.groups {
-        let is = shared.registry.state(name);
+        let is = shared.proxy.registry.state(name);
         for state in ServerState::ALL {
             page.record(
                 &[("server", name), ("state", state.name())],

@@ -46,7 +46,7 @@ fn problems(world: &World, running: &Running) -> Vec<Problem> {
     let finds_items =
         |delay: &Delay| delay.needs_force && delay.why.contains("do not belong to this cluster");
     let has_former_items = world.has_swapped_names.get() && running.shared.delays().iter().any(finds_items);
-    if has_former_items || !running.shared.invalidations.strangers().is_empty() {
+    if has_former_items || !running.shared.proxy.invalidations.strangers().is_empty() {
         found.push(Problem::UnknownContents);
     }
     found
@@ -81,7 +81,7 @@ async fn cure(world: &World, router: usize, problem: Problem) {
                 world.start(Process::Server(server.server[1..].parse().unwrap()), None);
                 world
                     .ask(router, async move |running| {
-                        running.shared.invalidations.discard(&server.replica)
+                        running.shared.proxy.invalidations.discard(&server.replica)
                     })
                     .await;
             }

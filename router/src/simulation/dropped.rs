@@ -149,7 +149,13 @@ fn an_item_that_another_router_replaces_during_its_check_stays_and_one_that_it_e
             let _traps = [0, 1, 2].map(trap);
             let running = world.running(0).unwrap();
             drop(overload);
-            while running.shared.registry.sum(|worker| worker.refused_deleted.get()) == 0 {
+            while running
+                .shared
+                .proxy
+                .registry
+                .sum(|worker| worker.refused_deleted.get())
+                == 0
+            {
                 sleep(10 * MS).await;
             }
             let writes = String::from_iter(WRITTEN.map(|page| store(verb, page, "newer")));
@@ -296,9 +302,10 @@ fn a_stored_set_ends_the_pending_delete_of_its_key() {
             let _traps = Vec::from_iter((0..3).map(|server| {
                 router.set_trap(world.machine(Process::Server(server)), "delete ", 9 * SECOND)
             }));
-            for server in shared.invalidations.servers() {
+            for server in shared.proxy.invalidations.servers() {
                 WRITTEN.for_each(|page| {
                     shared
+                        .proxy
                         .invalidations
                         .miss(&server, format!("{PAGE}{page}").as_bytes())
                 });

@@ -137,7 +137,7 @@ fn short_writes_wait_for_memory_while_a_replica_stalls() {
             (0..3).for_each(|server| set_links(&world, server, Link::Holds));
             let writers = start_writers(&world, (1, depth), len_bytes).await;
             sleep(5 * MOMENT).await;
-            let registry = &world.running(0).unwrap().shared.registry;
+            let registry = &world.running(0).unwrap().shared.proxy.registry;
             let tasks = usize::try_from(registry.sum(|worker| worker.suspended_requests.get())).unwrap();
             let taken_bytes = tasks * (4096 + 4 * len_bytes);
             assert!(

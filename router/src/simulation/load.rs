@@ -322,7 +322,7 @@ pub(super) async fn drain(world: &Rc<World>, router: usize, server: usize, lasts
     let until = elapsed() + lasts;
     // After a swap of machines, a router may still know this one as another server, which is not drained.
     let is_another = || {
-        let config = drained.shared.config.load();
+        let config = drained.shared.proxy.config.load();
         let name = format!("s{server}");
         let mut others = config.servers().filter(|(_, other)| other.name != name);
         others.any(|(_, other)| other.at.iter().any(|at| at.ip() == to.address()))

@@ -278,7 +278,7 @@ impl Site {
             let servers = running.servers();
             let why = (problems.first().map(|problem| problem.what.clone()))
                 .or_else(|| (servers != wanted).then(|| format!("it uses {servers:?}, not {wanted:?}")))
-                .or_else(|| running.shared.cluster.as_ref()?.trouble.lock().clone())
+                .or_else(|| running.shared.proxy.cluster.as_ref()?.trouble.lock().clone())
                 .or_else(|| running.unrest())?;
             Some(format!("{name}: {why}"))
         };

@@ -172,6 +172,7 @@ impl Operator {
             running.is_some_and(|running| {
                 running
                     .shared
+                    .proxy
                     .config
                     .load()
                     .pool(POOL)

@@ -155,7 +155,13 @@ fn lost_counters_late_requests_and_restarts_empty_no_server() {
         in_cluster(cluster, async move |world| {
             let faults = Faults::new(&world);
             let ask = |request: &str| world.servers[0].process.borrow().ask(request);
-            let name = world.running(0).unwrap().shared.invalidations.counter_name();
+            let name = world
+                .running(0)
+                .unwrap()
+                .shared
+                .proxy
+                .invalidations
+                .counter_name();
             let mut dice = Dice(7);
             for step in 0..120 {
                 let router = dice.below(cluster.routers);

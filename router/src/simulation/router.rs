@@ -23,8 +23,8 @@ use super::member_host::MemberStart;
 use super::plan::{Cluster, Coordinator, Extra, Pool};
 use crate::args::{self, Options};
 use crate::control::Control;
+use crate::control::shared::Shared;
 use crate::member::Membership;
-use crate::shared::Shared;
 use crate::startup::assemble::{Assembled, Checked, control_settings};
 use crate::startup::cluster::{Coordination, among_routers};
 use crate::startup::{StartError, ledger};
@@ -113,7 +113,7 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn is_ready(&self) -> bool {
-        self.shared.gate.is_ready()
+        self.shared.proxy.gate.is_ready()
     }
 
     pub(super) fn has_copies(&self) -> bool {
@@ -126,7 +126,7 @@ impl Running {
 
     /// The names of the pool's servers.
     pub(super) fn servers(&self) -> Vec<String> {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let mut servers: Vec<_> = config
             .servers()
             .filter(|(pool, _)| *pool != SECOND_POOL)
@@ -253,8 +253,8 @@ impl RouterProcess {
 
         let (mut tasks, mut workers) = (Vec::new(), Vec::new());
         for number in 0..start.cluster.workers {
-            let config = shared.config.load_full();
-            let shared = Arc::clone(&shared);
+            let config = shared.proxy.config.load_full();
+            let shared = Arc::clone(&shared.proxy);
             let common = Arc::clone(&common);
             let made = Worker::new(number, Listeners::default(), config, shared, common);
             let (worker, handle) = made.map_err(StartError::Thread)?;

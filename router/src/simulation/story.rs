@@ -70,7 +70,9 @@ pub(super) async fn tell(plan: Plan) -> Verdict {
     let mut unpromised = Vec::new();
     if start(&world).await {
         unpromised = not_promised(&world);
-        let config = world.running(0).map(|running| running.shared.config.load_full());
+        let config = world
+            .running(0)
+            .map(|running| running.shared.proxy.config.load_full());
         let tree = if plan.cluster.layout.is_some() {
             config
         } else {
@@ -160,7 +162,7 @@ fn not_promised(world: &World) -> Vec<Broken> {
         Some(running) if world.cluster.layout.is_some() => running,
         _ => return Vec::new(),
     };
-    let config = running.shared.config.load();
+    let config = running.shared.proxy.config.load();
     let mut broken = Vec::new();
     let promises = config.promises();
     // Overlapping writes excuse only their own keys.
@@ -320,7 +322,7 @@ fn expect_no_distrust(world: &World) {
 
 /// A server in use whose name leads to another machine than the one that a router uses.
 fn outdated_machine(world: &World, router: usize) -> Option<String> {
-    let config = world.running(router)?.shared.config.load_full();
+    let config = world.running(router)?.shared.proxy.config.load_full();
     let (_, server) = config.servers().find(|(_, server)| {
         let present = world.machine(Process::Server(server.name[1..].parse().unwrap()));
         world.cluster.names_ttl.is_some() && server.at.iter().all(|at| at.ip() != present.address())

@@ -61,7 +61,7 @@ fn a_router_starts_only_when_no_old_one_runs() {
                 .await;
             sleep(10 * SECOND).await;
             let waiting = world.running(1).unwrap();
-            let why = waiting.shared.status.lock().apply_error.clone();
+            let why = waiting.shared.proxy.status.lock().apply_error.clone();
             assert!(why.unwrap().contains("old:1 runs 0.5.0 or older"));
             assert!(!waiting.is_ready() && !stores(&world, 1).await);
             assert!(stores(&world, 0).await, "a router that has served goes on");
@@ -69,7 +69,7 @@ fn a_router_starts_only_when_no_old_one_runs() {
 
             sleep(LIFETIME).await;
             assert!(waiting.is_ready() && stores(&world, 1).await);
-            assert_eq!(waiting.shared.status.lock().apply_error, None);
+            assert_eq!(waiting.shared.proxy.status.lock().apply_error, None);
             assert_eq!(named_by(&world, 0), [""; 0]);
         });
     }

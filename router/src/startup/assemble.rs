@@ -24,6 +24,8 @@ use super::cluster::Coordination;
 use super::error::StartError;
 use super::{cluster, configuration, settings};
 use crate::args::Options;
+use crate::control::change_status::ChangeStatus;
+use crate::control::shared::Shared;
 use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
 use crate::database::Database;
 use crate::role;
@@ -31,7 +33,7 @@ use crate::route::config::live_state::LiveState;
 use crate::route::tree::Config;
 use crate::server_lists::ServerLists;
 use crate::settings::Settings;
-use crate::shared::{ChangeStatus, ConfigStatus, Shared};
+use crate::shared::{ConfigStatus, DelayedFlush};
 use crate::worker::common::Common;
 
 /// A router whose options and configuration are valid. It has not touched its state directory yet.
@@ -122,17 +124,15 @@ impl Checked {
         // configuration from it.
         let mut config = self.config;
         config.epoch = 0;
-        let shared = Arc::new(Shared {
-            reach: watch::Sender::new(if self.settings.needs_half {
-                Reach::Unknown
-            } else {
-                Reach::Enough
-            }),
+        let reach = match self.settings.needs_half {
+            true => Reach::Unknown,
+            false => Reach::Enough,
+        };
+        let proxy = Arc::new(crate::shared::Shared {
             settings: self.settings,
-            control_settings: control_settings.clone(),
+            addresses: control_settings.addresses,
             live: self.live,
             registry: Arc::default(),
-            pool_sums: Mutex::default(),
             users: self.users,
             config: ArcSwap::from_pointee(config),
             status: Mutex::new(self.status),
@@ -140,13 +140,20 @@ impl Checked {
             drained: Mutex::default(),
             server_lists: ServerLists::new(saved.published.clone(), options.rollout_time, &ledger.router_id),
             invalidations: ledger,
+            cluster: cluster.map(Arc::new),
+            uncleaned: Mutex::default(),
+            delayed_flush: DelayedFlush::default(),
+        });
+        let shared = Arc::new(Shared {
+            proxy,
+            control_settings: control_settings.clone(),
+            pool_sums: Mutex::default(),
             ejected: ArcSwap::default(),
             ejections: AtomicU64::new(0),
-            change: ChangeStatus::default(),
-            cluster: cluster.map(Arc::new),
             role,
+            reach: watch::Sender::new(reach),
             twin: Mutex::default(),
-            delayed_flush: crate::shared::DelayedFlush::default(),
+            change: ChangeStatus::default(),
             names: self.names,
             database: self.database,
         });

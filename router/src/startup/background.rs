@@ -14,9 +14,9 @@ use tracing::warn;
 
 use super::running::{Signals, Stop};
 use crate::admin::{self, Admin, journal};
+use crate::control::shared::Shared;
 use crate::control::{ConfigFile, Control, Driver, ListsInForce};
 use crate::member::{Identity, Membership};
-use crate::shared::Shared;
 use crate::tasks::{Ending, Started, Tasks};
 use crate::worker::common::Common;
 

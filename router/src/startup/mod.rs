@@ -131,15 +131,22 @@ pub(crate) fn start(
         membership,
         file,
     } = checked.assemble(&options, ledger, disk, coordinator, identity)?;
-    let state = options.spool.as_deref().zip(shared.invalidations.state_disk());
-    (shared.live.outbox).open(options.spool_limit as u64, state)?;
+    let state = options
+        .spool
+        .as_deref()
+        .zip(shared.proxy.invalidations.state_disk());
+    (shared.proxy.live.outbox).open(options.spool_limit as u64, state)?;
     if admin.is_some() {
-        shared.registry.misses.get_or_init(Default::default);
+        shared.proxy.registry.misses.get_or_init(Default::default);
     }
-    let config = shared.config.load_full();
+    let config = shared.proxy.config.load_full();
     let vital = Vital::default();
-    let ledger = ledger::start(&shared.invalidations, (membership, shared.role.clone()), &vital)?;
-    let (workers, handles) = workers::start(sockets.listeners, &config, &shared, &common, &vital)?;
+    let ledger = ledger::start(
+        &shared.proxy.invalidations,
+        (membership, shared.role.clone()),
+        &vital,
+    )?;
+    let (workers, handles) = workers::start(sockets.listeners, &config, &shared.proxy, &common, &vital)?;
     let stop = Stop::new(handles, options.drain_timeout);
     vital.end_with(&stop);
     let background = Background {

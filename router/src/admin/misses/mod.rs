@@ -36,9 +36,9 @@ use service::history::{History, MarkId, Tone};
 use self::servers::{Plan, Servers, Visit, now};
 use crate::admin::event_line::EventLine;
 use crate::control::observer::{Figures, Line, period_seconds};
+use crate::control::shared::Shared;
 use crate::counters::misses::{Miss, MissLog};
 use crate::route::tree::Config;
-use crate::shared::Shared;
 use events::Event;
 use judge::{Blame, Case};
 pub(super) use losses::restart_line;
@@ -131,7 +131,7 @@ impl<'e> Explainer<'e> {
     ) -> Self {
         Self {
             shared,
-            log: shared.registry.misses.get_or_init(MissLog::default),
+            log: shared.proxy.registry.misses.get_or_init(MissLog::default),
             history,
             explained,
             servers: Servers::default(),
@@ -155,7 +155,7 @@ impl<'e> Explainer<'e> {
 
     /// Takes the misses for the next round.
     pub(super) fn take(&mut self) -> Taken {
-        let registry = &self.shared.registry;
+        let registry = &self.shared.proxy.registry;
         let (mut misses, flushes) = self.log.take();
         misses.append(&mut self.deferred);
         let counts = Counts {
@@ -188,7 +188,7 @@ impl<'e> Explainer<'e> {
             let cut_short = shared.change.progress.borrow().cut_short.clone();
             cut_short.iter().for_each(|pool| losses.cut_short(pool));
             taken.flushes.iter().for_each(|due| losses.own_flush(scene, *due));
-            for (patterns, at) in shared.invalidations.take_recent_patterns() {
+            for (patterns, at) in shared.proxy.invalidations.take_recent_patterns() {
                 let ago = u64::try_from(clock::since(at).as_micros()).unwrap_or(u64::MAX);
                 losses.matching(
                     scene,
@@ -329,7 +329,7 @@ impl<'e> Explainer<'e> {
     /// Lets `work` mark events, and opens their accounts.
     fn mark(&mut self, servers: &[Arc<Server>], work: impl FnOnce(&mut Losses, &mut Scene<'_>)) {
         let signs = servers.iter().map(|server| self.servers.signs(&server.address));
-        let registry = &self.shared.registry;
+        let registry = &self.shared.proxy.registry;
         let after = self.watched_at;
         let silent_since = |name: &str| registry.silent_since(name, after).map(Tick::from_micros);
         let mut history = self.history.lock();
@@ -378,7 +378,7 @@ impl<'e> Explainer<'e> {
                 uptime_seconds: visit.figures.uptime_seconds(),
                 signs_before: visit.signs_before,
                 seen_before: visit.seen_before,
-                is_new: self.shared.settings.member.is_some() && visit.signs_before.is_empty,
+                is_new: self.shared.proxy.settings.member.is_some() && visit.signs_before.is_empty,
                 is_distrusted: distrusted.is_some_and(|at| Some(at.plus(BUSY_SECONDS)) >= visit.seen_before),
             })
         });
@@ -450,7 +450,7 @@ impl<'e> Explainer<'e> {
             if let Some(cause) = cause {
                 *causes.entry(cause.name().to_owned()).or_default() += weight;
             }
-            let prefix = self.shared.registry.by_prefix.lock().prefix_of(&miss.key);
+            let prefix = self.shared.proxy.registry.by_prefix.lock().prefix_of(&miss.key);
             *weights.entry((place.pool.clone(), reason)).or_default() += weight;
             by_prefix.entry(prefix.into()).or_default()[reason] += weight;
             blamed.extend(blame.map(|blame| (blame, weight)));
@@ -549,7 +549,7 @@ impl<'e> Explainer<'e> {
 
 /// Asks a server that has restarted whether it has kept its items.
 pub(super) async fn restarted(shared: &Shared, server: &Server) -> io::Result<Change> {
-    let mut line = Line::open(server, &shared.settings.tls, server.server_timeout).await?;
+    let mut line = Line::open(server, &shared.proxy.settings.tls, server.server_timeout).await?;
     Ok(witness::restarted(&Figures::of(&line.read().await?)))
 }
 

@@ -21,8 +21,8 @@ use super::poll::{self, Bookmark};
 use super::witness::{Change, Own, Sighting, Signs, Witness};
 use crate::admin::forecast;
 use crate::control::observer::{ASK_AGAIN_SECONDS, AT_ONCE, Figures, Line, TIMEOUT, time_limit};
+use crate::control::shared::Shared;
 use crate::counters::ConnectionCounters;
-use crate::shared::Shared;
 use crate::wire::reply::Kind;
 
 /// How many notes per second the router reads from all nodes. It can save up for a whole sample.
@@ -189,7 +189,7 @@ impl Known {
         self.is_late = true;
         // The server's figures include at least the writes that it has answered by now, and at most those that were sent
         // when the figures arrive.
-        let connections = plan.shared.registry.connections_to(&server.name);
+        let connections = plan.shared.proxy.registry.connections_to(&server.name);
         let own_least = own(&connections, |_connection| 0);
         let answer = timeout(
             time_limit(server, plan.shared),

@@ -13,7 +13,7 @@ use servers::key_list::{self, InspectError, KeyList, listed_key};
 use servers::server::Server;
 use tokio::time::timeout;
 
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// The keys of one server that are looked up at the others. The estimate is then within about 2 %.
 const KEYS: usize = 1_000;
@@ -35,7 +35,7 @@ pub(super) async fn per_item(shared: &Shared, servers: &[Arc<Server>]) -> Option
 }
 
 async fn some_keys(shared: &Shared, server: &Server) -> Result<Vec<Vec<u8>>, InspectError> {
-    let mut list = KeyList::begin(key_list::open(server, &shared.settings.tls).await?).await?;
+    let mut list = KeyList::begin(key_list::open(server, &shared.proxy.settings.tls).await?).await?;
     let mut keys = Vec::new();
     while keys.len() < KEYS
         && let Some(line) = list.next().await?
@@ -51,7 +51,7 @@ fn text(key: &[u8]) -> Option<MetaKey<'_>> {
 
 /// Asks with `me`, which counts as no read.
 async fn holds(shared: &Shared, server: &Server, keys: &[Vec<u8>]) -> std::io::Result<Vec<bool>> {
-    let mut connection = key_list::open(server, &shared.settings.tls).await?;
+    let mut connection = key_list::open(server, &shared.proxy.settings.tls).await?;
     let mut held = Vec::with_capacity(keys.len());
     // A server stops reading while too many of its replies wait.
     for batch in keys.chunks(100) {

@@ -30,8 +30,8 @@ use super::reads::{ByPool, Reads};
 use super::recorder::Recorder;
 use super::request_logs::{is_modelled, replicas};
 use crate::control::observer::Line;
+use crate::control::shared::Shared;
 use crate::route::pool::checked::PoolView;
-use crate::shared::Shared;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The dashboard's estimate is renewed in the background at the first age. At the second, a request waits for the new one.
@@ -48,7 +48,7 @@ struct Visited {
 impl Visited {
     async fn at(shared: &Shared, server: &Server) -> Result<Self, String> {
         let visit = async {
-            let mut line = Line::open(server, &shared.settings.tls, TIMEOUT).await?;
+            let mut line = Line::open(server, &shared.proxy.settings.tls, TIMEOUT).await?;
             let stats = line.read().await?.stats;
             let answer = forecast::ask(&mut line, &stats.process).await?;
             Ok::<_, io::Error>(Self { stats, answer })
@@ -224,7 +224,7 @@ pub(super) async fn of_cluster(
     State(admin): State<Admin>,
     Extension(recorder): Extension<Arc<Recorder>>,
 ) -> Response {
-    let config = admin.shared.config.load_full();
+    let config = admin.shared.proxy.config.load_full();
     let reads = all_reads(&admin, &recorder).await;
     let mut pools = Vec::new();
     for view in config.pools.iter().filter(|view| !view.pool.servers.is_empty()) {
@@ -256,7 +256,7 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
     if outlook.is_younger_than(AGES.0) {
         return;
     }
-    let config = admin.shared.config.load_full();
+    let config = admin.shared.proxy.config.load_full();
     let reads = all_reads(&admin, &recorder).await;
     let mut shown = HashMap::new();
     for view in config
@@ -275,7 +275,7 @@ async fn renew(admin: Admin, recorder: Arc<Recorder>) {
 
 /// Replaces the servers' own estimate in the pools of `GET /status`, where that is not the one of the clients.
 pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools: &mut Value) {
-    let config = admin.shared.config.load_full();
+    let config = admin.shared.proxy.config.load_full();
     let outlook = &recorder.outlook;
     for view in config
         .pools
@@ -288,7 +288,7 @@ pub(super) async fn add_to_status(admin: &Admin, recorder: &Arc<Recorder>, pools
             pools.find(|pool| pool["name"] == view.pool.name && pool["memory"]["missing"] != "unknown");
         let Some(pool) = pool else { continue };
         let mut servers = view.pool.servers.iter();
-        let silent = servers.find(|server| is_down(admin.shared.registry.state(&server.name)));
+        let silent = servers.find(|server| is_down(admin.shared.proxy.registry.state(&server.name)));
         if silent.is_none() && !outlook.is_younger_than(AGES.0) {
             let renewed = tokio::spawn(renew(admin.clone(), Arc::clone(recorder)));
             if !outlook.is_younger_than(AGES.1) {

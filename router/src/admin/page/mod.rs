@@ -21,9 +21,9 @@ use super::forecast::{self, Keys};
 use super::mask::Mask;
 use super::misses::events::is_down;
 use super::recorder::Recorder;
+use crate::control::shared::Shared;
 use crate::counters::ConnectionCounters;
 use crate::route::pool::checked::PoolView;
-use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 
@@ -71,25 +71,26 @@ pub(crate) async fn status(
 }
 
 fn describe(shared: &Shared, recorder: &Recorder) -> Value {
-    let config = shared.config.load();
-    let status = shared.status.lock().clone();
-    let sum = |of: fn(&crate::counters::WorkerCounters) -> u64| shared.registry.sum(of);
+    let config = shared.proxy.config.load();
+    let status = shared.proxy.status.lock().clone();
+    let sum = |of: fn(&crate::counters::WorkerCounters) -> u64| shared.proxy.registry.sum(of);
     let requests: u64 = Op::ALL
         .into_iter()
-        .map(|op| shared.registry.sum(|worker| worker.requests.get(op)))
+        .map(|op| shared.proxy.registry.sum(|worker| worker.requests.get(op)))
         .sum();
     let hot: Vec<Value> = shared
+        .proxy
         .registry
         .hot_keys(stats::HOT_KEYS_SHOWN)
         .into_iter()
         .map(|hot| json!({"key": admin_api::key_text::write(&hot.key), "share": hot.share}))
         .collect();
     json!({
-        "host": shared.settings.defaults.host_id,
+        "host": shared.proxy.settings.defaults.host_id,
         "machine": super::recorder::machine(shared),
         "zone": config.zone,
         "version": service::version(),
-        "uptime_seconds": shared.settings.started.elapsed().as_secs(),
+        "uptime_seconds": shared.proxy.settings.started.elapsed().as_secs(),
         "clients": sum(|worker| worker.connections_open.get()),
         "requests": requests,
         "get_hits": sum(|worker| worker.get_hits.get()),
@@ -140,7 +141,7 @@ fn lacks(server: &str, limited: &[(String, Lack)]) -> Vec<Value> {
 
 fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
     let shares = shares(view);
-    let counted = shared.registry.destinations();
+    let counted = shared.proxy.registry.destinations();
     let limited = limited::all();
     let servers: Vec<Value> = view
         .pool
@@ -155,7 +156,7 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
                 |of: &dyn Fn(&ConnectionCounters) -> u64| here.iter().map(|counted| of(counted)).sum::<u64>();
             let keys = ConnectionCounters::keys_of(&here);
             let latency = stats::totals(&here);
-            let state = shared.registry.state(&server.name);
+            let state = shared.proxy.registry.state(&server.name);
             let memory = if is_down(state) {
                 None
             } else {
@@ -185,13 +186,13 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
     let hash = view.hash_name().unwrap_or_else(|| "on every server".to_owned());
     let names = view.pool.servers.iter().map(|server| server.name.as_str());
     let leaving = super::change::leaving(shared, view).into_iter().map(|(old, _)| {
-        json!({"name": old.name, "address": old.address, "state": shared.registry.state(&old.name).name()})
+        json!({"name": old.name, "address": old.address, "state": shared.proxy.registry.state(&old.name).name()})
     });
     json!({
         "name": view.pool.name,
         "leaving": Vec::from_iter(leaving),
         "hash": hash,
-        "zones": stats::zones::Traffic::of(view, &shared.config.load(), &shared.registry),
+        "zones": stats::zones::Traffic::of(view, &shared.proxy.config.load(), &shared.proxy.registry),
         "servers": servers,
         "memory": forecast::of_pool(&recorder.estimates(names), Keys::of(view)),
     })

@@ -47,10 +47,10 @@ impl Report {
         Self {
             process: shared.control_settings.id.clone(),
             version: service::version().to_owned(),
-            uptime_seconds: shared.settings.started.elapsed().as_secs(),
-            clients: shared.registry.sum(|worker| worker.connections_open.get()),
+            uptime_seconds: shared.proxy.settings.started.elapsed().as_secs(),
+            clients: shared.proxy.registry.sum(|worker| worker.connections_open.get()),
             unready: admin.why_unready().map(str::to_owned),
-            recent: recorder.overload.recent(&shared.registry),
+            recent: recorder.overload.recent(&shared.proxy.registry),
             traffic: recorder.traffic(shared),
         }
     }
@@ -81,6 +81,7 @@ pub(crate) async fn cluster(
     let own = Ok(Report::of(&admin, &recorder));
     let reports: Vec<Result<Report, String>> = std::iter::once(own).chain(reports).collect();
     let trouble = shared
+        .proxy
         .cluster
         .as_ref()
         .and_then(|cluster| cluster.trouble.lock().clone());
@@ -108,13 +109,13 @@ pub(crate) async fn cluster(
     let recent = Recent::sum(reports.iter().flatten().map(|report| &report.recent));
     let is_down = |name: &str| {
         matches!(
-            shared.registry.state(name),
+            shared.proxy.registry.state(name),
             ServerState::SoftTko | ServerState::HardTko
         )
     };
     let overloaded = recent.servers.iter().filter(|(_, server)| server.is_overloaded());
     let unlisted = unlisted(shared);
-    let coordinator = shared.cluster.as_ref();
+    let coordinator = shared.proxy.cluster.as_ref();
     let coordinator = coordinator.map(
         |cluster| json!({"cluster": cluster.name, "at": shared.coordinator_place(), "trouble": trouble}),
     );

@@ -29,9 +29,9 @@ use super::misses::{Explainer, News};
 use super::request_logs::Logs;
 use super::{forecast, overload};
 use crate::control::observer::{Observer, period_seconds};
+use crate::control::shared::Shared;
 use crate::counters::{ConnectionCounters, WorkerCounters};
 use crate::route::tree::Config;
-use crate::shared::Shared;
 use crate::stats;
 use crate::wire::request::Op;
 use needed::{Needed, Traffic};
@@ -102,14 +102,24 @@ struct Before {
 
 /// The directory of `--state`.
 pub(super) fn state_directory(shared: &Shared) -> Option<PathBuf> {
-    let mut options = shared.settings.options.iter();
+    let mut options = shared.proxy.settings.options.iter();
     let found = options.find(|(name, path)| name == "async_spool" && !path.is_empty());
     found.map(|(_, path)| PathBuf::from(path))
 }
 
 /// The name of a member's machine.
 pub(super) fn machine(shared: &Shared) -> Option<String> {
-    Some(shared.settings.member.as_ref()?.borrow().member.name.clone())
+    Some(
+        shared
+            .proxy
+            .settings
+            .member
+            .as_ref()?
+            .borrow()
+            .member
+            .name
+            .clone(),
+    )
 }
 
 impl Recorder {
@@ -122,11 +132,11 @@ impl Recorder {
             None
         });
         let mut history = loaded.flatten().unwrap_or_default();
-        let config = shared.config.load_full();
+        let config = shared.proxy.config.load_full();
         let servers = config.servers().map(|(_, server)| server.name.as_str());
         let past = Past::of(&history, servers, clock::unix().as_secs());
         let lasting = past.outages.iter().filter(|outage| outage.ended_unix.is_none());
-        *shared.registry.still_down.lock() = lasting
+        *shared.proxy.registry.still_down.lock() = lasting
             .map(|outage| (outage.server.clone(), outage.began_unix))
             .collect();
         let name = machine(shared).unwrap_or_else(|| "The router".to_owned());
@@ -145,7 +155,7 @@ impl Recorder {
             request_logs: Mutex::default(),
         });
         let at_start = Reading {
-            at: shared.settings.started,
+            at: shared.proxy.settings.started,
             all: Counted::default(),
             prefixes: [].into(),
         };
@@ -168,8 +178,8 @@ impl Recorder {
 
     /// What clients have requested from this router in the last minute.
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
-        let hot_keys = shared.registry.recent_keys();
-        let large_keys = shared.registry.large_keys();
+        let hot_keys = shared.proxy.registry.recent_keys();
+        let large_keys = shared.proxy.registry.large_keys();
         let (reasons, causes) = self.explained.lock().recent();
         self.readings
             .lock()
@@ -227,7 +237,7 @@ impl Recorder {
 
     /// The number of servers that each pool needs, or NaN if that is unknown.
     pub(crate) fn servers_needed(&self, shared: &Shared) -> Vec<(String, f64)> {
-        let config = shared.config.load();
+        let config = shared.proxy.config.load();
         let needed = self.needed.lock();
         let of = |pool: &String| needed.get(pool).and_then(Needed::servers);
         let pools = config.pools.iter().map(|view| &view.pool.name);
@@ -238,14 +248,14 @@ impl Recorder {
 
     /// Sizes each sharded pool from the newest estimates of its servers.
     fn size_pools(&self, shared: &Shared, now: u64) {
-        let config = shared.config.load();
+        let config = shared.proxy.config.load();
         let mut before = self.needed.lock().clone();
         let sharded = config.pools.iter().filter(|view| view.topology.is_some());
         let sized = sharded.map(|view| {
             let estimates = self.estimates(view.pool.servers.iter().map(|server| server.name.as_str()));
             let mut pool = before.remove(&view.pool.name).unwrap_or_default();
             let servers = u32::try_from(estimates.len()).unwrap_or(u32::MAX);
-            let hold = shared.settings.scale_down_after.as_secs();
+            let hold = shared.proxy.settings.scale_down_after.as_secs();
             let polled = view
                 .pool
                 .servers
@@ -298,13 +308,15 @@ async fn record(saved: SavedAtEnd) {
         if recorder.history.lock().is_due(now) {
             recorder.sample(shared, now, &mut before);
             recorder.outlook.take_reading(shared);
-            shared.registry.by_prefix.lock().learn();
+            shared.proxy.registry.by_prefix.lock().learn();
         }
         drop(recorder.update_request_logs(shared));
         let mark = recorder.history.lock().mark_ids().last();
         let pause = match mark == saved_mark {
             false => EVENT_SAVE_SECONDS,
-            true if shared.cluster.is_some() && shared.settings.member.is_none() => SHARED_SAVE_SECONDS,
+            true if shared.proxy.cluster.is_some() && shared.proxy.settings.member.is_none() => {
+                SHARED_SAVE_SECONDS
+            }
             true => SAVE_SECONDS,
         };
         if now >= saved_at + pause {
@@ -320,9 +332,9 @@ async fn record(saved: SavedAtEnd) {
 
 impl Recorder {
     fn sample(&self, shared: &Shared, now: u64, before: &mut Before) {
-        let config = shared.config.load();
+        let config = shared.proxy.config.load();
         let destinations: HashMap<String, Vec<ConnectionCounters>> =
-            shared.registry.destinations().into_iter().collect();
+            shared.proxy.registry.destinations().into_iter().collect();
         #[expect(clippy::cast_precision_loss, reason = "a few seconds")]
         let seconds = now.saturating_sub(before.at).max(1) as f64;
         let is_first = before.at == 0;
@@ -407,7 +419,7 @@ impl Recorder {
 }
 
 fn reading(shared: &Shared) -> Reading {
-    let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.registry.sum(of);
+    let sum = |of: &dyn Fn(&WorkerCounters) -> u64| shared.proxy.registry.sum(of);
     let requests = Op::ALL.map(|op| sum(&|worker| worker.requests.get(op)));
     Reading {
         at: clock::now(),
@@ -417,7 +429,7 @@ fn reading(shared: &Shared) -> Reading {
             misses: sum(&|worker| worker.get_misses.get()),
             errors: sum(&|worker| worker.failures.total()),
         },
-        prefixes: shared.registry.prefixes(),
+        prefixes: shared.proxy.registry.prefixes(),
     }
 }
 

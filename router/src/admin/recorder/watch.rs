@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::admin::misses::events::{Event, ServerSnapshot, Snapshot, between, is_down};
+use crate::control::shared::Shared;
 use crate::route::tree::Config;
-use crate::shared::Shared;
 
 /// How long a poll waits for the progress of the configuration in use, which follows it by a moment.
 const PROGRESS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -42,6 +42,7 @@ impl Watcher {
             }
         });
         let stage = shared
+            .proxy
             .settings
             .member
             .as_ref()
@@ -59,8 +60,8 @@ impl Watcher {
         // A router that has never served has only the servers of its own configuration. It is no event that it gets
         // those of its cluster, and neither is the resize with which a cluster is founded.
         let is_founding = self.is_newcomer && shared.change.progress.borrow().phase != Phase::Steady;
-        let has_served = self.snapshot.is_some() || shared.gate.is_ready() && !is_founding;
-        let config = shared.config.load_full();
+        let has_served = self.snapshot.is_some() || shared.proxy.gate.is_ready() && !is_founding;
+        let config = shared.proxy.config.load_full();
         let mut progress = shared.change.progress.subscribe();
         if self
             .snapshot
@@ -74,7 +75,7 @@ impl Watcher {
         let events = self.snapshot.as_ref().map(|old| between(old, &new));
         self.snapshot = has_served.then_some(new);
         // A change that began during the wait belongs to the next poll.
-        let mut warm = match shared.config.load().epoch == config.epoch {
+        let mut warm = match shared.proxy.config.load().epoch == config.epoch {
             true => std::mem::take(&mut *self.warm.lock()),
             false => self.warm.lock().clone(),
         };
@@ -86,7 +87,7 @@ impl Watcher {
                 .map(|(pool, record)| (pool.clone(), !record.cold)),
         );
         // Members resize warm unless an operator says otherwise. A new or paused one can miss a whole resize.
-        if shared.settings.member.is_some() {
+        if shared.proxy.settings.member.is_some() {
             for view in &config.pools {
                 warm.entry(view.pool.name.clone()).or_insert(true);
             }
@@ -147,19 +148,19 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
         ),
     };
     let server = |name: &String| {
-        let counted = shared.registry.connections_to(name);
+        let counted = shared.proxy.registry.connections_to(name);
         let server = ServerSnapshot {
-            is_down: is_down(shared.registry.state(name))
-                || shared.registry.still_down.lock().contains_key(name),
+            is_down: is_down(shared.proxy.registry.state(name))
+                || shared.proxy.registry.still_down.lock().contains_key(name),
             failures: counted.iter().map(|counted| counted.counters.tkos.get()).sum(),
             // The announcement comes before the failures, so it is read after them.
-            stop_announced: shared.registry.stops.lock().get(name).copied(),
+            stop_announced: shared.proxy.registry.stops.lock().get(name).copied(),
         };
         (name.clone(), server)
     };
     let coordinator = shared.role.as_ref().and_then(|role| role.coordinator());
     let coordinator = coordinator.map(|coordinator| match coordinator.name.rsplit_once(':') {
-        Some((machine, _port)) if shared.settings.member.is_some() => machine.to_owned(),
+        Some((machine, _port)) if shared.proxy.settings.member.is_some() => machine.to_owned(),
         _ => coordinator.name,
     });
     Snapshot {
@@ -169,8 +170,8 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
         pools,
         ejected,
         config: fingerprint,
-        refused_configs: shared.status.lock().failures,
-        drained: shared.drained.lock().clone(),
+        refused_configs: shared.proxy.status.lock().failures,
+        drained: shared.proxy.drained.lock().clone(),
         is_changing: shared.change.progress.borrow().phase != Phase::Steady,
         delays: shared.delays().into_iter().map(|delay| delay.why).collect(),
     }

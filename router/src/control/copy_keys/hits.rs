@@ -10,7 +10,7 @@ use servers::clock;
 use service::admin::client;
 
 use super::on_demand::Hits;
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// The time between two readings, and the longest wait for another router.
 pub(super) const TICK: Duration = Duration::from_secs(1);
@@ -47,7 +47,11 @@ impl AllHits {
         if self.read_at.is_some_and(|at| clock::now() < at + TICK / 2) {
             return self.sum;
         }
-        let view = shared.cluster.as_ref().map(|cluster| cluster.view.lock().clone());
+        let view = shared
+            .proxy
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.view.lock().clone());
         let view = view.unwrap_or_default();
         let own = &shared.control_settings.id;
         let others = view.routers.iter().filter(|(process, _)| *process != own);

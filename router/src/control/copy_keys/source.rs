@@ -29,10 +29,10 @@ use super::new_owner::NewOwner;
 use super::progress::Copying;
 use super::seen::Seen;
 use super::unlisted;
+use crate::control::shared::Shared;
 use crate::route::engine::task::join_all;
 use crate::route::pool::hash::ring::KeyRing;
 use crate::route::pool::transition::Moving;
-use crate::shared::Shared;
 
 /// The limits of a batch for one server: the number of keys, and the approximate bytes.
 const BATCH: usize = 500;
@@ -211,7 +211,7 @@ impl Source {
         windows.retain(|_, window| window.strong_count() > 0);
         let known = windows.entry((server.address.to_string(), role)).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let window = Arc::new(self.shared.invalidations.own_window(server));
+            let window = Arc::new(self.shared.proxy.invalidations.own_window(server));
             *known = Arc::downgrade(&window);
             window
         })
@@ -220,7 +220,7 @@ impl Source {
     fn batches(&self) -> Batches<'_> {
         Batches {
             window: self.window(&self.server, Role::Source),
-            ledger: &self.shared.invalidations,
+            ledger: &self.shared.proxy.invalidations,
             server: &self.server,
             moving: &self.moving,
             copying: &self.copying,
@@ -231,13 +231,19 @@ impl Source {
 
     async fn open_owner(&self, server: &Server) -> io::Result<NewOwner> {
         let window = self.window(server, Role::Target);
-        NewOwner::open(&self.shared.invalidations, server, self.epoch.as_ref(), window).await
+        NewOwner::open(
+            &self.shared.proxy.invalidations,
+            server,
+            self.epoch.as_ref(),
+            window,
+        )
+        .await
     }
 
     /// Copies the items of `keys` from this server to the servers that need them. Keys that this server lacks
     /// are skipped.
     async fn copy_keys(&self, keys: &BTreeSet<Arc<[u8]>>) -> Result<(), Missed> {
-        let connect = self.shared.invalidations.connect(&self.server, None);
+        let connect = self.shared.proxy.invalidations.connect(&self.server, None);
         let mut from = connect.await.or(Err(Missed::Closed))?;
         let moves = self.moves();
         let mut needed = BTreeMap::<_, Vec<_>>::new();
@@ -341,7 +347,7 @@ impl Source {
 
     /// Connects to the server, and notes how many items it has. Returns `None` if it cannot report their TTLs.
     async fn visit(&self) -> io::Result<Option<(Connection, ServerStats)>> {
-        let mut connection = open(&self.server, &self.shared.settings.tls).await?;
+        let mut connection = open(&self.server, &self.shared.proxy.settings.tls).await?;
         if !connection
             .version()
             .await?
@@ -411,7 +417,7 @@ impl Source {
             match KeyList::of(connection, &moves.keys()).await {
                 // The node may be older than this router's hash.
                 Err(InspectError::Refused(_)) => {
-                    connection = open(&self.server, &self.shared.settings.tls).await?
+                    connection = open(&self.server, &self.shared.proxy.settings.tls).await?
                 }
                 list => return Ok((list?, 0)),
             }
@@ -427,7 +433,7 @@ impl Source {
             }
             is_wanted
         };
-        list.read_ahead(&self.shared.invalidations.lists_folder, is_wanted)
+        list.read_ahead(&self.shared.proxy.invalidations.lists_folder, is_wanted)
             .await?;
         Ok((list, lines))
     }
@@ -452,14 +458,20 @@ impl Source {
             }
             let from = match &mut from {
                 Some(from) => from,
-                None => from.insert(self.shared.invalidations.connect(&self.server, None).await?),
+                None => from.insert(
+                    self.shared
+                        .proxy
+                        .invalidations
+                        .connect(&self.server, None)
+                        .await?,
+                ),
             };
             for (target, (items, _)) in batches {
                 let count = items.len();
                 let server = &self.targets[target].0;
                 let began = clock::now();
                 all.new += count;
-                if self.shared.invalidations.is_held(server) {
+                if self.shared.proxy.invalidations.is_held(server) {
                     // The cleaning would delete the copies too.
                     self.miss(
                         count,
@@ -525,7 +537,7 @@ impl Source {
 
     /// Waits after a batch that has stored `copied` items, as long as `--migration-rate` requires.
     async fn keep_rate(&self, began: Instant, copied: u64, lanes: usize) {
-        let rate = self.shared.settings.warm_rate;
+        let rate = self.shared.proxy.settings.warm_rate;
         let until = rate
             .map(|rate| began + Duration::from_micros(copied * lanes as u64 * 1_000_000 / u64::from(rate)));
         // Even a sleep of zero takes a millisecond.
@@ -542,7 +554,7 @@ impl Source {
         moves: &Moves,
     ) -> io::Result<BTreeMap<usize, (Vec<Listed>, u64)>> {
         // With a low rate, about ten small batches a second avoid bursts.
-        let rate = self.shared.settings.warm_rate;
+        let rate = self.shared.proxy.settings.warm_rate;
         let sorted_max = rate.map_or(SORTED_MAX, |rate| SORTED_MAX.min((rate / 10).max(1) as usize));
         let mut batches = BTreeMap::<_, (Vec<_>, u64)>::new();
         let mut sorted = 0;

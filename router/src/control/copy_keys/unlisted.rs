@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::hits::{AllHits, TICK};
 use super::on_demand::OnDemand;
 use super::progress::Copying;
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// How often a server is counted, and the pause in between. The routers write their own items at any time, and such a
 /// write between the steps of a count looks like the item of a client.
@@ -24,9 +24,9 @@ const COUNT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether the server has no items but the routers' own. There is then nothing to copy.
 pub(super) async fn is_empty(shared: &Shared, server: &Server) -> io::Result<bool> {
-    let mut connection = open(server, &shared.settings.tls).await?;
+    let mut connection = open(server, &shared.proxy.settings.tls).await?;
     let mut names = lasting_names(&shared.control_settings.prefix);
-    names.push(shared.invalidations.counter_name());
+    names.push(shared.proxy.invalidations.counter_name());
     for _ in 0..COUNTS_MAX {
         if has_only(&mut connection, &names).await? {
             return Ok(true);

@@ -79,7 +79,7 @@ impl Driver {
         }
         self.own.config = config;
         let before = std::mem::replace(&mut self.own.layout, layout);
-        self.update_offer(&self.shared.config.load_full());
+        self.update_offer(&self.shared.proxy.config.load_full());
         self.watch_names();
         self.file.is_unsaved = true;
         before
@@ -202,7 +202,7 @@ impl Driver {
         if !self.deployment.has_peers || pool.is_discovered {
             return pool;
         }
-        let used = self.shared.config.load();
+        let used = self.shared.proxy.config.load();
         let names = self.shared.names.table();
         for (old, new) in renames::still_resolving(&used, wanted, &names) {
             for server in pool.servers.iter_mut().filter(|server| server.address == new) {
@@ -220,7 +220,7 @@ impl Driver {
     /// Builds the request to change a pool's servers to those in the router's own configuration.
     pub(super) fn desired_state_of(&mut self, name: &str, pool: &Pool, cause: &str) -> DesiredState {
         let mut desired = DesiredState {
-            cold: self.shared.settings.warm_for.is_zero() || self.shares_servers(name),
+            cold: self.shared.proxy.settings.warm_for.is_zero() || self.shares_servers(name),
             hash: self
                 .deployment
                 .configuration_is_desired_state
@@ -232,7 +232,7 @@ impl Driver {
         if let Some(record) = self.seen.followed.get(name)
             && !self.deployment.has_peers
         {
-            desired.renames = renames::between(&self.shared.config.load(), &self.own.config);
+            desired.renames = renames::between(&self.shared.proxy.config.load(), &self.own.config);
             let mut renamed = Placement::after(record);
             for server in &mut renamed.servers {
                 server.address = desired
@@ -347,7 +347,7 @@ impl Driver {
             if change.force && self.seen.offer.is_some() {
                 self.requests.set_switch_forced(true);
             }
-            self.update_offer(&self.shared.config.load_full());
+            self.update_offer(&self.shared.proxy.config.load_full());
         }
         self.requests.forget_notes();
         if let Some(pool) = pool
@@ -370,7 +370,7 @@ impl Driver {
         } else if self.seen.offer.is_none() {
             self.rebuild().await?;
         }
-        self.shared.status.lock().last_success_unix = clock::unix().as_secs();
+        self.shared.proxy.status.lock().last_success_unix = clock::unix().as_secs();
         Ok((name.clone(), pool.as_ref().map(Placement::wanted)))
     }
 
@@ -422,7 +422,7 @@ impl Driver {
         // Only an abort can be refused.
         let _ = self.submit(Request::Force);
         self.requests.set_switch_forced(self.seen.offer.is_some());
-        self.update_offer(&self.shared.config.load_full());
+        self.update_offer(&self.shared.proxy.config.load_full());
     }
 
     /// Cancels the waiting changes of servers or, if there are none, rolls back the running ones. Returns the
@@ -483,7 +483,7 @@ impl Driver {
         drop(pools);
         self.sources.on_leave(name, clock::now());
         self.adopt_discovered();
-        let used = self.shared.config.load_full();
+        let used = self.shared.proxy.config.load_full();
         let leaving = used
             .servers()
             .filter(|(_, server)| self.sources.is_leaving(&server.name));

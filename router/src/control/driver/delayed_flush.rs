@@ -21,8 +21,8 @@ impl Driver {
 
     /// Flushes the servers if it is time. Returns when to call this again.
     pub(super) fn end_delayed_flush(&mut self) -> Option<Instant> {
-        let config = self.shared.config.load();
-        let ledger = &self.shared.invalidations;
+        let config = self.shared.proxy.config.load();
+        let ledger = &self.shared.proxy.invalidations;
         let is_covered = |flush: FlushOrder| {
             let migrates_items = config.pools.len() > 1
                 || config.pools.iter().any(|view| view.replicas() > 1)
@@ -30,7 +30,7 @@ impl Driver {
             !migrates_items && flush.state == Some((config.epoch, ledger.enqueued()))
         };
         let saved = self.flush.due_unix();
-        let mut pending = self.shared.delayed_flush.order.lock();
+        let mut pending = self.shared.proxy.delayed_flush.order.lock();
         let step = self.flush.poll(&mut pending, is_covered, clock::unix());
         self.file.is_unsaved |= self.flush.due_unix() != saved;
         match step {

@@ -22,10 +22,11 @@ impl Driver {
         // A router that has just started, or is behind, may still be connecting to what its own DNS has said.
         let machines = keeps_names.then(|| entries.machines());
         self.shared
+            .proxy
             .invalidations
             .set_machines(machines.unwrap_or_default());
         if is_new {
-            self.shared.invalidations.set_recorded(entries.contents());
+            self.shared.proxy.invalidations.set_recorded(entries.contents());
         }
         if before != *entries.known() {
             self.builder.settings = entries.settings();
@@ -47,7 +48,7 @@ impl Driver {
                 self.entries.write_as(pool, &address, settings, self.seen.unix_ms);
             }
             self.builder.settings = self.entries.settings();
-            self.note_leaving(pool, &self.shared.config.load_full().definition, definition);
+            self.note_leaving(pool, &self.shared.proxy.config.load_full().definition, definition);
         }
     }
 
@@ -88,7 +89,7 @@ impl Driver {
             listed: self.facts().listed_addresses(),
             machines: self.hosts.inquiry.proposals(&self.facts()),
             contents: if serves {
-                self.shared.invalidations.unrecorded(unix_ms)
+                self.shared.proxy.invalidations.unrecorded(unix_ms)
             } else {
                 Default::default()
             },
@@ -116,9 +117,10 @@ impl Driver {
         if delays.iter().any(|delay| delay.needs_force) || self.seen.offer.is_some() {
             return;
         }
-        for address in self.shared.invalidations.strangers() {
+        for address in self.shared.proxy.invalidations.strangers() {
             if !self.is_removed(&address) {
                 self.shared
+                    .proxy
                     .invalidations
                     .adopt_stranger(&Address::written(&address));
             }

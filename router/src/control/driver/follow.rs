@@ -29,10 +29,10 @@ use crate::control::error::ChangeError;
 use crate::control::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, special_kind};
 use crate::control::resize_log;
 use crate::control::saved::{Saved, SavedRecord};
+use crate::control::shared::Shared;
 use crate::control::workers::SwitchMode;
 use crate::route::config::zone::OwnZone;
 use crate::route::tree::{Config, NAMES_TIMEOUT};
-use crate::shared::Shared;
 
 /// How long the router waits before it retries after failing to apply the pool records or to switch routes.
 const FAILURE_REST: Duration = Duration::from_millis(500);
@@ -72,11 +72,12 @@ impl Driver {
                 self.is_confirming = true;
                 if self
                     .shared
+                    .proxy
                     .cluster
                     .as_ref()
                     .is_some_and(|cluster| cluster.trouble.lock().is_some())
                 {
-                    self.shared.status.lock().apply_error = None;
+                    self.shared.proxy.status.lock().apply_error = None;
                 }
                 self.set_trouble(None);
             }
@@ -102,7 +103,7 @@ impl Driver {
         let records = self.layout.adapted(records);
         let routing =
             |record: &PoolRecord| (record.phase, Placement::before(record), Placement::after(record));
-        let config = self.shared.config.load_full();
+        let config = self.shared.proxy.config.load_full();
         let is_in_use = |pool: &str, record: &PoolRecord| {
             let placement = config.pool(pool).map(|view| Placement::of(view, self.deployment));
             record.phase == Phase::Steady
@@ -413,7 +414,7 @@ impl Driver {
         }
         self.hold_stale_keys();
         // The workers read the former servers until they have switched, so a delete by pattern must still cover them.
-        let former = self.shared.invalidations.servers();
+        let former = self.shared.proxy.invalidations.servers();
         self.tell_ledger(config, if serves { &former } else { &[] });
         self.update_offer(config);
     }
@@ -430,7 +431,7 @@ impl Driver {
                 .entry(server.address.clone())
                 .or_insert_with(|| Arc::clone(server));
         }
-        self.shared.invalidations.configure(recipients);
+        self.shared.proxy.invalidations.configure(recipients);
     }
 
     /// Makes this router delete the stale values on the servers that a pool's record lists as unclean,
@@ -470,7 +471,7 @@ impl Driver {
     /// Tells the rest of the router that `config` is in use.
     pub(super) fn announce(&mut self, config: Arc<Config>) {
         self.tell_ledger(&config, &[]);
-        self.shared.server_lists.publish(&config);
+        self.shared.proxy.server_lists.publish(&config);
         if let Some(role) = &self.shared.role {
             role.note_servers(
                 config
@@ -487,20 +488,20 @@ impl Driver {
         let files = servers
             .chain(old_owners)
             .filter_map(|server| Some(&server.tls.as_ref()?.files));
-        self.shared.settings.tls.keep(files);
+        self.shared.proxy.settings.tls.keep(files);
         info!(
             epoch = config.epoch,
             checksum = format!("{:016x}", config.checksum()),
             "configuration in use"
         );
-        self.shared.config.store(config);
-        self.shared.status.lock().apply_error = None;
+        self.shared.proxy.config.store(config);
+        self.shared.proxy.status.lock().apply_error = None;
         self.watch_names();
         self.show_records();
     }
 
     pub(super) fn watch_names(&self) {
-        let used = &self.shared.config.load().queries | &self.own.config.queries;
+        let used = &self.shared.proxy.config.load().queries | &self.own.config.queries;
         let mut wanted = &used | &self.names_of_next_change;
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
         let named =
@@ -514,14 +515,14 @@ impl Driver {
     /// Returns the Kubernetes query from which this router learns its own zone. Loading a configuration does
     /// not wait for it, because a pod is listed only once it is ready.
     pub(super) fn zone_query(&self) -> Option<Query> {
-        match self.shared.settings.defaults.zone.as_ref()? {
+        match self.shared.proxy.settings.defaults.zone.as_ref()? {
             OwnZone::Of(source) => Some(Query::Members(source.clone())),
             OwnZone::Named(_) => None,
         }
     }
 
     fn show_records(&self) {
-        let Some(cluster) = &self.shared.cluster else {
+        let Some(cluster) = &self.shared.proxy.cluster else {
             return;
         };
         let records = self.seen.followed.iter();
@@ -538,7 +539,7 @@ impl Driver {
         }
         let mut abandoned = self.seen.routes.abandoned.clone();
         abandoned.retain(|left| self.serving.has_records() && *left != self.layout.identity());
-        self.shared.invalidations.set_in_force(InForce {
+        self.shared.proxy.invalidations.set_in_force(InForce {
             epochs: epochs.collect(),
             kinds,
             abandoned,
@@ -675,7 +676,7 @@ impl Driver {
 
     /// Blocks reads of possibly stale keys on servers that own those keys again, until the keys are deleted.
     pub(super) fn hold_stale_keys(&mut self) {
-        let ledger = &self.shared.invalidations;
+        let ledger = &self.shared.proxy.invalidations;
         let hold = |address: &str, stale: &StaleKeys| {
             ledger.hold(&Address::written(address), Arc::new(stale.clone()))
         };
@@ -696,7 +697,7 @@ impl Driver {
     }
 
     pub(super) fn name_of(&self, address: &str) -> String {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let mut servers = config.servers().chain(self.own.config.servers());
         let server = servers.find(|(_, server)| server.address.to_string() == address);
         server.map_or(address, |(_, server)| &server.name).to_owned()
@@ -735,19 +736,19 @@ impl Driver {
         self.seen.routes.paused = self.serving.pausing().unwrap_or(0);
         for address in self.moved.requests_ended(clock::now()) {
             let server = Address::written(&address);
-            if self.shared.invalidations.awaits_flush(&server) {
+            if self.shared.proxy.invalidations.awaits_flush(&server) {
                 // It may also hold keys that it has never owned, and own them when it returns.
                 self.moved
                     .mark_stale(StaleKeys::new(&address, vec![Share::Any], Vec::new()));
                 self.hold_stale_keys();
             }
-            self.shared.invalidations.dismiss(&server);
+            self.shared.proxy.invalidations.dismiss(&server);
         }
     }
 
     /// Writes the state file, if anything in it has changed.
     pub(super) async fn save_if_needed(&mut self) {
-        let published = self.shared.server_lists.last_published();
+        let published = self.shared.proxy.server_lists.last_published();
         let is_news = std::mem::take(&mut self.file.is_unsaved)
             || self.file.error.is_some()
             || published != self.file.list;
@@ -762,7 +763,12 @@ impl Driver {
             |pool: &&String| !self.deployment.has_coordinator || self.seen.wants.contains_key(*pool);
         let pools = self.seen.followed.keys().filter(is_kept_here);
         let record = SavedRecord {
-            cluster: self.shared.cluster.as_ref().map(|cluster| cluster.name.clone()),
+            cluster: self
+                .shared
+                .proxy
+                .cluster
+                .as_ref()
+                .map(|cluster| cluster.name.clone()),
             source: self.own.source.clone(),
             own: self.own.config.definition.to_json(),
             written_lists: self.own.written_lists.clone(),

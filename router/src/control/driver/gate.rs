@@ -50,11 +50,11 @@ impl Driver {
 
     pub(super) fn set_gate(&mut self) {
         let lacks_records = self.serving.was_unlisted() && !self.serving.is_reachable();
-        self.shared.invalidations.set_lacks_records(lacks_records);
+        self.shared.proxy.invalidations.set_lacks_records(lacks_records);
         let others = self.others();
         self.serving
             .decide(&self.place.settings, &self.seen, others, clock::now());
-        let gate = &self.shared.gate;
+        let gate = &self.shared.proxy.gate;
         let reach = *self.shared.reach.borrow();
         gate.set(match (self.serving.gate(), reach) {
             _ if self.awaits_first_notices() || self.may_lack_records() => Gate::Closed,
@@ -75,7 +75,7 @@ impl Driver {
     pub(super) fn awaits_first_poll(&self) -> bool {
         !self.has_served
             && clock::now() < self.started + START_MAX
-            && !self.shared.invalidations.is_informed()
+            && !self.shared.proxy.invalidations.is_informed()
     }
 
     /// Until when requests wait for a router that has not served yet. They wait longer while it runs a check that ends by

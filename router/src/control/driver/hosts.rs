@@ -44,7 +44,7 @@ impl Driver {
 
     /// The server in use at `address`, also if it is leaving its pool.
     fn server_in_use(&self, address: &str) -> Option<Arc<Server>> {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let old_owners = self.builder.all_moving().flat_map(|(_, moving)| &moving.servers);
         let mut servers = config.servers().map(|(_, server)| server).chain(old_owners);
         servers
@@ -53,7 +53,7 @@ impl Driver {
     }
 
     pub(super) fn use_machines(&mut self, records: &Records) {
-        let ledger = Arc::clone(&self.shared.invalidations);
+        let ledger = Arc::clone(&self.shared.proxy.invalidations);
         for effect in self.decide(|hosts, facts| hosts.in_use.follow(facts, records)) {
             match effect {
                 Effect::Moved(address, ip) => {
@@ -86,7 +86,7 @@ impl Driver {
     /// swapped, and the other one has not switched yet.
     pub(super) fn expect_own_machine(&self, pool: &str, server: &Server) -> Result<(), String> {
         let address = server.address.to_string();
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let wanted = self
             .open_request(pool)
             .map(|desired| addresses(&desired.servers))
@@ -129,11 +129,11 @@ impl Driver {
                 self.request(&pool, desired);
             }
         }
-        let config = self.shared.config.load_full();
+        let config = self.shared.proxy.config.load_full();
         let used = &self.builder.machines;
         let replies = config.servers().filter_map(|(_, server)| {
             let address = server.address.to_string();
-            let replies = || self.shared.registry.seen(&server.name).replies;
+            let replies = || self.shared.proxy.registry.seen(&server.name).replies;
             used.contains_key(&address).then(|| (address, replies()))
         });
         if let Some(idle) = self.hosts.inquiry.idle(replies, now) {
@@ -143,10 +143,10 @@ impl Driver {
 
     /// Looks up the names of servers that fail, are in question or are `idle`.
     fn ask_dns_again(&self, idle: Vec<String>) {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let fails = |name: &str| {
             matches!(
-                self.shared.registry.state(name),
+                self.shared.proxy.registry.state(name),
                 ServerState::SoftTko | ServerState::HardTko
             )
         };
@@ -158,7 +158,7 @@ impl Driver {
             .inquiry
             .addresses()
             .cloned()
-            .chain(self.shared.invalidations.strangers())
+            .chain(self.shared.proxy.invalidations.strangers())
             .chain(idle);
         let mut names: BTreeSet<String> = addresses.map(|address| host_of(&address)).collect();
         let probes = self.seen.outcomes.keys().filter(|job| self.has_failed(job));

@@ -67,7 +67,7 @@ impl Driver {
         };
         let presumed = self.shared.role.as_ref().zip(self.lines.followed.as_ref());
         presumed.is_some_and(|(role, line)| role.has_presumed_alone(line))
-            && self.shared.registry.sum(writes) == 0
+            && self.shared.proxy.registry.sum(writes) == 0
     }
 
     /// Tells the role where a router without a coordinator can look for its cluster. Discovery may have found other
@@ -76,7 +76,7 @@ impl Driver {
         if let Some(role) = &self.shared.role
             && !self.serving.is_reachable()
         {
-            let in_use = self.shared.config.load();
+            let in_use = self.shared.proxy.config.load();
             let of = |config: &Config| {
                 Vec::from_iter(
                     config
@@ -93,14 +93,14 @@ impl Driver {
     pub(super) fn observe_predecessors(&mut self) {
         let is_resting = self.seen.rests_until.is_some_and(|until| clock::now() < until);
         let is_listed = self.view.routers.contains_key(&self.place.settings.id);
-        let Some(cluster) = &self.shared.cluster else {
+        let Some(cluster) = &self.shared.proxy.cluster else {
             return;
         };
         if !self.serving.is_reachable() || !is_listed || is_resting {
             return;
         }
         let settings = &self.place.settings;
-        let ledger = &self.shared.invalidations;
+        let ledger = &self.shared.proxy.invalidations;
         let found = (self.predecessors).look(settings, &self.view, &self.peers.out_of_touch, clock::now());
         for former in found.succeeds {
             info!(

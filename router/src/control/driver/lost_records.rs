@@ -18,7 +18,7 @@ impl Driver {
         }
         let followed = self.seen.followed.iter();
         let passed =
-            followed.filter(|(pool, record)| self.shared.invalidations.was_passed(pool, record.epoch));
+            followed.filter(|(pool, record)| self.shared.proxy.invalidations.was_passed(pool, record.epoch));
         passed.map(|(pool, _)| pool.clone()).collect()
     }
 
@@ -31,7 +31,7 @@ impl Driver {
     /// servers have missed writes, so all keys of these pools are deleted.
     pub(super) fn observe_lost_records(&mut self) {
         if self.has_served {
-            return self.shared.invalidations.stop_looking_back();
+            return self.shared.proxy.invalidations.stop_looking_back();
         }
         let passed = self.passed_pools();
         if passed.is_empty() {
@@ -55,7 +55,7 @@ impl Driver {
 
     /// Lets the records in use count, whatever the servers show, also for routers that start later.
     pub(super) fn replace_passed_records(&self) {
-        let ledger = &self.shared.invalidations;
+        let ledger = &self.shared.proxy.invalidations;
         ledger.stop_looking_back();
         ledger.publish_in_force();
     }

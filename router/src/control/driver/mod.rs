@@ -86,11 +86,11 @@ impl Driver {
         let (reporter, mut reports) = mpsc::channel(1);
         let link = Link::new(Arc::clone(&store), settings.prefix.clone(), settings.id.clone());
         let entries = link.entries();
-        let ledger = Arc::clone(&self.shared.invalidations);
+        let ledger = Arc::clone(&self.shared.proxy.invalidations);
         let link = host::spawn(link.run(requested, reads, reporter));
         let mut names = self.shared.names.changes();
-        let mut peers = self.shared.invalidations.peers();
-        let cluster = self.shared.cluster.clone().unwrap_or_default();
+        let mut peers = self.shared.proxy.invalidations.peers();
+        let cluster = self.shared.proxy.cluster.clone().unwrap_or_default();
         let shared = Arc::clone(&self.shared);
         let mut reach = shared.reach.subscribe();
         self.names_changed();
@@ -113,7 +113,7 @@ impl Driver {
                     self.learn_entries(entries.borrow().clone());
                 }
                 () = ledger.contents_changed() => {}
-                () = shared.delayed_flush.changed.notified() => {}
+                () = shared.proxy.delayed_flush.changed.notified() => {}
                 Some(done) = self.tasks.jobs.join_next() => {
                     self.job_ended(done);
                     // A change has a job for each server, and a round takes time for each job.
@@ -174,7 +174,7 @@ impl Driver {
                 .get(id)
                 .is_some_and(|router| view.is_alive(&router.record))
         };
-        for id in self.shared.invalidations.given_up(has_returned) {
+        for id in self.shared.proxy.invalidations.given_up(has_returned) {
             self.timers.give_up(&id, now);
         }
         self.seen.machines = self.hosts.in_use.published().clone();
@@ -251,7 +251,7 @@ impl Driver {
             }
             Action::Found { swap, addresses } => {
                 // A new record continues no earlier one, although its epoch may be among theirs.
-                self.shared.invalidations.stop_looking_back();
+                self.shared.proxy.invalidations.stop_looking_back();
                 return write(swap, addresses, Written::Record);
             }
             Action::Want {
@@ -337,9 +337,9 @@ impl Driver {
             self.seen.rests_until = Some(clock::now() + SESSION_TTL);
         }
         self.file.is_unsaved |= !self.deployment.has_coordinator && view.wants != self.view.wants;
-        if let Some(cluster) = &self.shared.cluster {
+        if let Some(cluster) = &self.shared.proxy.cluster {
             *cluster.view.lock() = Arc::clone(&view);
-            self.shared.server_lists.note_members(&view);
+            self.shared.proxy.server_lists.note_members(&view);
         }
         if let Some(role) = &self.shared.role {
             role.note_routers(&view, &self.predecessors);

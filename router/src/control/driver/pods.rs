@@ -8,13 +8,18 @@ use super::state::Driver;
 impl Driver {
     /// The query that lists the routers of `--expect-routers`.
     pub(super) fn routers_query(&self) -> Option<Query> {
-        self.shared.settings.expect_routers.clone().map(Query::Members)
+        self.shared
+            .proxy
+            .settings
+            .expect_routers
+            .clone()
+            .map(Query::Members)
     }
 
     pub(super) fn observe_pods(&mut self) {
         let names = &self.shared.names;
         self.seen.leaving = names.leaving(&self.own.config.queries);
-        let (Some(query), Some(_)) = (self.routers_query(), &self.shared.cluster) else {
+        let (Some(query), Some(_)) = (self.routers_query(), &self.shared.proxy.cluster) else {
             return;
         };
         let Some(mut ready) = names.latest_names(&query) else {

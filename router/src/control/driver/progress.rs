@@ -12,8 +12,8 @@ use tracing::{info, warn};
 
 use super::state::Driver;
 use crate::control::admin_requests::Situation;
+use crate::control::change_status::Progress;
 use crate::control::resize_log::entry;
-use crate::shared::Progress;
 
 /// How many names of servers that have left are remembered.
 const LEFT_MAX: usize = 256;
@@ -96,7 +96,7 @@ impl Driver {
         let unlisted = self.unlisted();
         let goes_on = before.phase == phase && unlisted.is_none();
         let progress = Progress {
-            epoch: self.shared.config.load().epoch,
+            epoch: self.shared.proxy.config.load().epoch,
             phase,
             since: match before.since {
                 Some(since) if before.phase == phase => Some(since),
@@ -168,7 +168,7 @@ impl Driver {
         let entries = |servers: &[Server]| Vec::from_iter(servers.iter().map(entry)).join(",");
         let mut found = BTreeMap::new();
         // The configuration of a member lists only its own server.
-        if self.shared.settings.member.is_some() {
+        if self.shared.proxy.settings.member.is_some() {
             return found;
         }
         for (pool, written) in self.own.written.iter().filter(|(_, pool)| !pool.is_discovered) {

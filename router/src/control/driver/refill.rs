@@ -10,13 +10,13 @@ use placement::transition::Server;
 use tracing::{info, warn};
 
 use super::state::Driver;
-use crate::shared::PoolReplicas;
+use crate::control::change_status::PoolReplicas;
 
 impl Driver {
     /// Collects the keys whose writes each replica has missed from the ledger of pending deletes, and reports
     /// them to the crate `decisions`.
     pub(super) fn observe_gaps(&mut self) {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let mut taken: BTreeMap<String, Gaps> = BTreeMap::new();
         let has_copies = |pool: &str| self.seen.followed.get(pool).is_some_and(PoolRecord::has_copies);
         let replicas = config
@@ -31,7 +31,7 @@ impl Driver {
                 let new = match self.jobs.running().any(is_mended) {
                     true => Gaps::default(),
                     false => (taken.entry(address.clone()))
-                        .or_insert_with(|| self.shared.invalidations.take_gaps(server))
+                        .or_insert_with(|| self.shared.proxy.invalidations.take_gaps(server))
                         .clone(),
                 };
                 ((pool.to_owned(), address), new)
@@ -42,7 +42,7 @@ impl Driver {
 
     /// Lets the workers know which servers are being refilled.
     pub(super) fn show_filling(&self) {
-        let filling = &self.shared.live.filling;
+        let filling = &self.shared.proxy.live.filling;
         filling.update(|pool, address| {
             let record = self
                 .layout

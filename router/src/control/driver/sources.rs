@@ -25,7 +25,7 @@ impl Driver {
     /// Rebuilds the router's own configuration after DNS or discovery results have changed, because its pools
     /// may now have different servers.
     pub(super) fn names_changed(&mut self) {
-        let used = self.shared.config.load_full();
+        let used = self.shared.proxy.config.load_full();
         if self.own.config.queries.is_empty() && used.queries.is_empty() && self.zone_query().is_none() {
             return;
         }
@@ -67,12 +67,15 @@ impl Driver {
         self.check_unlisted(&unlisted);
         let shared = &self.shared;
         let standing = |DiscoveredServer { name, .. }: &DiscoveredServer| {
-            self.sources
-                .standing(name, shared.registry.state(name), &shared.drained.lock())
+            self.sources.standing(
+                name,
+                shared.proxy.registry.state(name),
+                &shared.proxy.drained.lock(),
+            )
         };
         shared
             .names
-            .adopt_stable_lists(standing, shared.settings.replace_after);
+            .adopt_stable_lists(standing, shared.proxy.settings.replace_after);
     }
 
     /// Tries to connect to the servers that discovery no longer lists, unless the last attempts are still under way.
@@ -80,7 +83,7 @@ impl Driver {
         if unlisted.is_empty() || !self.tasks.refusal_check.is_empty() {
             return;
         }
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let servers = config
             .servers()
             .filter(|(_, server)| unlisted.contains(&server.name));
@@ -98,7 +101,7 @@ impl Driver {
 
     /// Whether a pool ejects servers that keep failing.
     pub(super) fn ejects(&self) -> bool {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         config.pools.iter().any(|view| view.pool.eject.is_some())
     }
 
@@ -107,7 +110,7 @@ impl Driver {
         if !self.serving.has_records() {
             return;
         }
-        let config = self.shared.config.load_full();
+        let config = self.shared.proxy.config.load_full();
         let before = self.shared.ejected.load_full();
         let mut pools = BTreeSet::new();
         for (pool, settings) in config
@@ -117,7 +120,7 @@ impl Driver {
         {
             pools.insert(pool.name.as_str());
             let seen = pool.servers.iter().map(|server| {
-                let seen = self.shared.registry.seen(&server.name);
+                let seen = self.shared.proxy.registry.seen(&server.name);
                 // Count a server as failing if deleting its stale values fails. Reads of those keys are
                 // blocked, so they would not reveal the failure.
                 let is_failing = self.cannot_be_cleaned(&server.address.to_string());

@@ -9,13 +9,15 @@ use crate::route::pool::checked::PoolView;
 impl Driver {
     /// Lets the workers know the best path for the writes of each pool.
     pub(super) fn show_staging(&self) {
-        let config = self.shared.config.load();
-        let staging = &self.shared.live.staging;
+        let config = self.shared.proxy.config.load();
+        let staging = &self.shared.proxy.live.staging;
         let mut recoverable = Vec::new();
         staging.update(|pool| {
             // A server lists its abandoned stages by key, so the owners of each must follow from the key alone.
             let is_plain = |view: &PoolView| {
-                config.is_alone(view) && config.is_plain(view) && self.shared.settings.own_keys.are_all()
+                config.is_alone(view)
+                    && config.is_plain(view)
+                    && self.shared.proxy.settings.own_keys.are_all()
             };
             if !config.pool(pool).is_some_and(is_plain) {
                 return WritePath::Layout;

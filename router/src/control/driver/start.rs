@@ -29,18 +29,24 @@ use crate::control::moved_keys::MovedKeys;
 use crate::control::refills::Refills;
 use crate::control::regained::RouteHistory;
 use crate::control::saved::{Saved, SavedRecord};
+use crate::control::shared::Shared;
 use crate::control::sources::Sources;
 use crate::control::workers::Workers;
 use crate::route::config::definition::Definition;
 use crate::route::tree::Config;
-use crate::shared::{FlushOrder, Shared};
+use crate::shared::FlushOrder;
 
 impl Driver {
     /// Creates the driver at startup, and replaces the configuration in `shared` with one that uses the server
     /// lists from the saved state. It may block on DNS.
     pub(crate) fn new(shared: Arc<Shared>, place: Place, saved: Saved) -> Result<Self, ChangeError> {
         let mut driver = Self::fresh(shared, place, &saved);
-        let cluster = driver.shared.cluster.as_ref().map(|cluster| cluster.name.clone());
+        let cluster = driver
+            .shared
+            .proxy
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.name.clone());
         let is_edited = (saved.record.as_ref()).is_some_and(|record| record.source != driver.own.source);
         if let Some(record) = &saved.record {
             let last = if is_edited || driver.deployment.has_peers {
@@ -57,6 +63,7 @@ impl Driver {
             };
             driver
                 .shared
+                .proxy
                 .delayed_flush
                 .replace(record.flush_unix.map(restored));
         }
@@ -93,22 +100,26 @@ impl Driver {
             driver.request_own_lists();
         }
         // Send no client requests to servers until the control loop has run once and saved the pool records.
-        driver.shared.gate.set(if driver.deployment.has_coordinator {
-            Gate::Closed
-        } else {
-            Gate::Paused
-        });
+        driver
+            .shared
+            .proxy
+            .gate
+            .set(if driver.deployment.has_coordinator {
+                Gate::Closed
+            } else {
+                Gate::Paused
+            });
         driver.started = clock::now();
-        driver.shared.gate.set_start_end(driver.start_end());
+        driver.shared.proxy.gate.set_start_end(driver.start_end());
         Ok(driver)
     }
 
     fn fresh(shared: Arc<Shared>, place: Place, saved: &Saved) -> Self {
         let deployment = Deployment::of(place.settings.mode);
-        let config = Config::clone(&shared.config.load());
+        let config = Config::clone(&shared.proxy.config.load());
         let layout = Layout::of(&config, deployment);
         let earlier = saved.configurations.iter().cloned().map(Definition::from);
-        let copy_limit = CopyLimit::new(shared.settings.warm_for);
+        let copy_limit = CopyLimit::new(shared.proxy.settings.warm_for);
         // Releases without replicas keep the configurations in the state file, and drop its record.
         let has_old_copies =
             (saved.record.as_ref()).map_or(!saved.configurations.is_empty(), |record| record.has_old_copies);
@@ -127,7 +138,7 @@ impl Driver {
             has_served: false,
             has_store_failed: false,
             lines: Lines::default(),
-            predecessors: Predecessors::new(shared.invalidations.former_ids()),
+            predecessors: Predecessors::new(shared.proxy.invalidations.former_ids()),
             shared,
             place,
             deployment,
@@ -168,8 +179,8 @@ impl Driver {
         let shared = &self.shared;
         Config::check_with_names(
             definition,
-            &shared.settings.defaults,
-            &shared.live,
+            &shared.proxy.settings.defaults,
+            &shared.proxy.live,
             &shared.names,
             1,
         )
@@ -195,7 +206,7 @@ impl Driver {
             false => None,
         };
         // A router whose file has an error starts from its last configuration, which has the lists in force.
-        if self.shared.status.lock().last_error.is_some() {
+        if self.shared.proxy.status.lock().last_error.is_some() {
             self.own.written_lists = record.written_lists;
         }
         if let Some(config) = kept.and_then(|kept| self.checked(&kept)) {

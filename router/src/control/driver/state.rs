@@ -31,12 +31,12 @@ use crate::control::moved_keys::MovedKeys;
 use crate::control::other_routers::OtherRouters;
 use crate::control::refills::Refills;
 use crate::control::regained::{Bypassed, RouteHistory};
+use crate::control::shared::Shared;
 use crate::control::sources::Sources;
 use crate::control::workers::Workers;
 use crate::route::config::definition::{Definition, WrittenLists};
 use crate::route::tree::Config;
 use crate::server_lists::PublishedList;
-use crate::shared::Shared;
 
 /// Where a router stores its pool records (server lists and change phases): the record store and the state
 /// directory.
@@ -212,13 +212,13 @@ impl Driver {
 
     /// Whether names stay at their machines. A single router that migrates no items follows DNS at once.
     pub(super) fn keeps_names(&self) -> bool {
-        (self.deployment.has_peers || !self.shared.settings.warm_for.is_zero())
+        (self.deployment.has_peers || !self.shared.proxy.settings.warm_for.is_zero())
             && !host::without(host::Rule::RoutersAgreeOnMachines)
     }
 
     /// Records why the router cannot take part in its cluster, and logs when that begins and ends.
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
-        let Some(cluster) = &self.shared.cluster else {
+        let Some(cluster) = &self.shared.proxy.cluster else {
             return;
         };
         let mut known = cluster.trouble.lock();
@@ -243,6 +243,7 @@ impl Driver {
         let why = error.to_string();
         if self
             .shared
+            .proxy
             .status
             .lock()
             .apply_error
@@ -262,7 +263,7 @@ pub(in crate::control) fn report_failure(shared: &Shared, error: &ChangeError) {
         why,
         "the configuration has an error: the router keeps using the old one"
     );
-    let mut status = shared.status.lock();
+    let mut status = shared.proxy.status.lock();
     status.failures += 1;
     status.last_attempt_unix = clock::unix().as_secs();
     status.last_error = Some(why);
@@ -270,7 +271,7 @@ pub(in crate::control) fn report_failure(shared: &Shared, error: &ChangeError) {
 
 /// Records that the configuration file was accepted.
 pub(super) fn report_success(shared: &Shared) {
-    let mut status = shared.status.lock();
+    let mut status = shared.proxy.status.lock();
     let now = clock::unix().as_secs();
     status.last_attempt_unix = now;
     status.last_success_unix = now;

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::control::shared::Shared;
 use crate::route::engine::{Explanation, Handle};
 use crate::route::tree::{Config, explain};
-use crate::shared::Shared;
 use crate::wire::request::Op;
 
 /// The most pending deletes that follow their keys.
@@ -30,8 +30,8 @@ fn way_of(root: &Handle, key: &[u8]) -> (BTreeSet<Place>, Explanation) {
 
 /// Notes the pending deletes while keys `may_move` without them, and places them anew when it serves again.
 pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, may_move: bool) {
-    let ledger = &shared.invalidations;
-    let config = shared.config.load_full();
+    let ledger = &shared.proxy.invalidations;
+    let config = shared.proxy.config.load_full();
     if may_move {
         let Stranded { places, .. } = noted.get_or_insert_with(|| Stranded {
             config,
@@ -40,7 +40,7 @@ pub(super) fn follow(noted: &mut Option<Stranded>, shared: &Shared, may_move: bo
         if places.len() < KEYS_MAX {
             places.extend(ledger.unannounced_keys(KEYS_MAX));
         }
-    } else if let Some(stranded) = noted.take_if(|_| shared.gate.is_open())
+    } else if let Some(stranded) = noted.take_if(|_| shared.proxy.gate.is_open())
         && !Arc::ptr_eq(&stranded.config, &config)
     {
         let roots = [&stranded.config, &config].map(|config| explain::routes(config));

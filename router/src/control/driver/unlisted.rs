@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use servers::clock;
 
 use super::state::Driver;
-use crate::shared::Unlisted;
+use crate::control::change_status::Unlisted;
 
 impl Driver {
     /// Finds the copy jobs whose old server has no key list, so that only the gets of clients can move its items. The

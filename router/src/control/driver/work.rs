@@ -383,7 +383,7 @@ impl Driver {
     }
 
     fn copy_work(&self, job: &Job, copying: Arc<Copying>) -> Option<Work> {
-        let config = self.shared.config.load();
+        let config = self.shared.proxy.config.load();
         let pool = job.copies_in()?;
         let view = config.pool(pool)?;
         let (moving, epoch) = match job {
@@ -512,7 +512,7 @@ impl Driver {
     /// The server at `address`, with the settings that `pool` gives it.
     fn server(&mut self, pool: &str, address: &str) -> Result<Arc<Server>, String> {
         let is_it = |server: &&Arc<Server>| server.address.to_string() == address;
-        let config = self.shared.config.load_full();
+        let config = self.shared.proxy.config.load_full();
         let known = config
             .servers()
             .chain(self.own.config.servers())

@@ -13,9 +13,9 @@ use super::in_use::InUse;
 use super::question::{Comparison, Question, Step};
 use super::replacement::{self, NewAddresses};
 use super::several::Several;
+use crate::control::change_status::MovedName;
 use crate::control::entries::Machine;
 use crate::control::layout::Records;
-use crate::shared::MovedName;
 
 /// The least time between two lookups of a name that is in question, and between two comparisons of its machines.
 const ASK_AGAIN: Duration = Duration::from_secs(1);

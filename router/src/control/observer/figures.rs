@@ -8,7 +8,7 @@ use servers::health::ServerState;
 use servers::server::Server;
 
 use super::visit::{Line, Reading};
-use crate::shared::Shared;
+use crate::control::shared::Shared;
 
 /// The timeout of a visit.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ pub(crate) const ASK_AGAIN_SECONDS: u32 = 600;
 
 /// A server that is marked down gets less time, because the round waits for it.
 pub(crate) fn time_limit(server: &Server, shared: &Shared) -> Duration {
-    match shared.registry.state(&server.name) {
+    match shared.proxy.registry.state(&server.name) {
         ServerState::SoftTko | ServerState::HardTko => DOWN_TIMEOUT,
         _ => TIMEOUT,
     }
@@ -74,7 +74,7 @@ impl Figures {
         {
             return Ok(answer);
         }
-        read(Line::open(server, &shared.settings.tls, TIMEOUT).await?).await
+        read(Line::open(server, &shared.proxy.settings.tls, TIMEOUT).await?).await
     }
 
     pub(crate) fn of(reading: &Reading) -> Self {

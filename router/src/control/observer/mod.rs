@@ -20,8 +20,8 @@ use servers::clock;
 use servers::server::{Address, Server};
 use tokio::time::timeout;
 
+use crate::control::shared::Shared;
 use crate::route::tree::Config;
-use crate::shared::Shared;
 pub(crate) use figures::{ASK_AGAIN_SECONDS, Figures, TIMEOUT, time_limit};
 use fullness::Fullness;
 pub(crate) use pace::{AT_ONCE, pause_seconds, period_seconds};
@@ -56,12 +56,12 @@ impl Observer {
         let mut bytes_read = 0;
         let mut paused_seconds = 0;
         loop {
-            let period = period_seconds(&shared.config.load());
+            let period = period_seconds(&shared.proxy.config.load());
             shared.next_beat(Duration::from_secs(period)).await;
             paused_seconds += period;
             let before = std::mem::replace(
                 &mut bytes_read,
-                shared.registry.sum(|worker| worker.bytes_read.get()),
+                shared.proxy.registry.sum(|worker| worker.bytes_read.get()),
             );
             let routers = shared.routers();
             let is_active = bytes_read != before || routers > 1;
@@ -86,7 +86,7 @@ impl Observer {
     }
 
     async fn visit_replicas(&self, known: &mut HashMap<Address, Known>, keeps_connections: bool) {
-        let config = self.shared.config.load_full();
+        let config = self.shared.proxy.config.load_full();
         let servers = config.replicated.iter().flat_map(|pool| &pool.servers);
         let servers = BTreeMap::from_iter(servers.map(|server| (&server.name, server)));
         let mut before = std::mem::take(known);
@@ -110,7 +110,7 @@ impl Observer {
     }
 
     fn plan_upkeep<'f>(&self, config: &Config, figures: impl Iterator<Item = (&'f Address, &'f Figures)>) {
-        let Shared { live, settings, .. } = &*self.shared;
+        let crate::shared::Shared { live, settings, .. } = &*self.shared.proxy;
         let mut fullness = self.fullness.lock();
         fullness.observe(figures.inspect(|(_, figures)| {
             if figures.has_overdue_stages {

@@ -95,7 +95,7 @@ impl Core {
         let order = due.map(|due_unix| FlushOrder { due_unix, state });
         self.shared.delayed_flush.replace(order);
         // A proxy passes the command on.
-        (self.shared.change.uncleaned.lock()).retain(|_, server| !server.is_proxy || due.is_some());
+        (self.shared.uncleaned.lock()).retain(|_, server| !server.is_proxy || due.is_some());
         // Invalidate the values cached in the router now, and again when the last server has flushed.
         self.calls.worker.flushes.fetch_add(1, Ordering::AcqRel);
         if let Some(due) = due {
@@ -116,7 +116,7 @@ impl Core {
         let servers = self.every_server(reach);
         let route: Handle = match (due, self.common.background.get()) {
             (Some(_), _) => refusal("a router with --own-keys takes no flush_all with a delay"),
-            (None, Some(runtime)) if self.shared.why_unready().is_none() => Rc::new(OwnKeysFlush {
+            (None, Some(runtime)) if self.shared.unready().is_none() => Rc::new(OwnKeysFlush {
                 shared: Arc::clone(&self.shared),
                 servers,
                 runtime: runtime.clone(),

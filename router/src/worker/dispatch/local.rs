@@ -59,11 +59,7 @@ fn cluster(core: &Core, client: ClientId, args: &[u8]) -> Vec<u8> {
             let client = core.sessions.clients.get(client);
             let reached = client.and_then(|client| client.socket.tcp()?.local_addr().ok());
             let view = shared.cluster.as_ref().map(|cluster| cluster.asked_view());
-            Some(advertised::routers(
-                reached,
-                &shared.control_settings.addresses,
-                view.as_deref(),
-            ))
+            Some(advertised::routers(reached, &shared.addresses, view.as_deref()))
         }
     };
     let rings = shared.cluster.as_ref().map(|cluster| cluster.rings.lock());
