@@ -22,7 +22,7 @@ test *filter:
 # Simulate clusters from seeds, for example `just simulate 0..100`
 [group('checks')]
 simulate seeds='':
-    SEEDS={{ seeds }} cargo test --profile quick -p all-features -p router --lib -- seeds_keep_the_promises members_keep_the_promises_and a_short_outage_of_one_member --nocapture
+    SEEDS={{ seeds }} cargo test --profile quick -p all-features -p simulation --lib -- seeds_keep_the_promises members_keep_the_promises_and a_short_outage_of_one_member --nocapture
 
 # Simulate thousands of fresh seeds, and save the plans that fail
 [group('checks')]
@@ -37,12 +37,12 @@ fuzz seconds='120':
 # Simulate the plan in a file
 [group('checks')]
 simulate-plan file:
-    PLAN={{ file }} cargo test --profile quick -p all-features -p router --lib saved_plans_keep_the_promises -- --ignored --nocapture
+    PLAN={{ file }} cargo test --profile quick -p all-features -p simulation --lib saved_plans_keep_the_promises -- --ignored --nocapture
 
 # Find the first seed that fails without each rule
 [group('checks')]
 simulate-without seeds:
-    SEEDS={{ seeds }} cargo test --profile quick -p all-features -p router --lib notices_each_missing_rule -- --ignored --nocapture
+    SEEDS={{ seeds }} cargo test --profile quick -p all-features -p simulation --lib notices_each_missing_rule -- --ignored --nocapture
 
 # Lint Python, shell, JavaScript and the workflows
 [group('checks')]

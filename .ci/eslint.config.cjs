@@ -14,7 +14,7 @@ const pages = [
   [charts, "crates/charts/examples/page.js"],
   [charts, "loadtest/src/report/page.js"],
   [charts, dashboard, "cache-node/src/admin/page.js"],
-  [charts, dashboard, "router/src/admin/page/machines.js", "router/src/admin/page/page.js"],
+  [charts, dashboard, "router/admin/src/page/machines.js", "router/admin/src/page/page.js"],
 ];
 
 // Returns the names that a script declares at its top level, those that it takes from elsewhere, and those that it lists

@@ -14,7 +14,7 @@
 //! backup at any time. An old value that the next check deletes counts as one that expires.
 
 #[allow(dead_code)]
-#[path = "../../router/src/database/marker/mod.rs"]
+#[path = "../../router/proxy/src/database/marker/mod.rs"]
 mod marker;
 
 use std::collections::{HashSet, VecDeque};

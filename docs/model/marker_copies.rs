@@ -1,4 +1,4 @@
-//! Changes of a marker of which several servers hold copies, as `router/src/route/pool/replicas/at_once.rs` makes them.
+//! Changes of a marker of which several servers hold copies, as `router/proxy/src/route/pool/replicas/at_once.rs` makes them.
 //!
 //! Each writer adds one event. It first stores on all servers at once, on a guess of what they hold. If one refuses, it
 //! takes a turn, as in `writes.rs`. The leader may die at any moment, so every copy must be good. A

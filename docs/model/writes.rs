@@ -1,4 +1,4 @@
-//! Writes to one key of which several servers hold copies, as `router/src/route/pool/replicas` makes them.
+//! Writes to one key of which several servers hold copies, as `router/proxy/src/route/pool/replicas` makes them.
 //!
 //! Commands to different servers overlap in every order and take any time. Gets need no operations of their own: at
 //! every moment a client may read any server that has no pending delete. A design is

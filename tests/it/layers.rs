@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Directories whose `mod.rs` lists layers, as their crate's `src` directory and their module path.
-const LAYERED_DIRECTORIES: [(&str, &[&str]); 1] = [("router/src", &["route"])];
+const LAYERED_DIRECTORIES: [(&str, &[&str]); 1] = [("router/proxy/src", &["route"])];
 
 /// Whether the check of layers also looks at the imports of test code.
 #[derive(Clone, Copy, PartialEq)]
@@ -31,8 +31,15 @@ fn workspace() -> PathBuf {
 
 /// The `src` directory of each crate.
 fn crates() -> impl Iterator<Item = PathBuf> {
-    let programs =
-        ["protocol", "cache-node", "router", "loadtest", "hearth"].map(|name| workspace().join(name));
+    let programs = [
+        "protocol",
+        "cache-node",
+        "router",
+        "loadtest",
+        "hearth",
+        "tests/simulation",
+    ]
+    .map(|name| workspace().join(name));
     let libraries = ["crates", "cache-node", "router"]
         .into_iter()
         .flat_map(|parent| fs::read_dir(workspace().join(parent)).expect("a directory of crates"))

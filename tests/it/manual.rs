@@ -189,7 +189,7 @@ fn files(directory: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn pages_alerts_runbooks_and_messages_advise_no_program_but_hearth() {
     let (mut all, mut wrong) = (Vec::new(), Vec::new());
-    for directory in "ops/grafana ops/prometheus ops/runbook ops/config router/src/admin router/src/args cache-node/src/admin cache-node/src/config crates/charts router/config-file/src crates/miss-reason crates/operator".split(' ') {
+    for directory in "ops/grafana ops/prometheus ops/runbook ops/config router/admin/src router/src/args cache-node/src/admin cache-node/src/config crates/charts router/config-file/src crates/miss-reason crates/operator".split(' ') {
         files(&root().join(directory), &mut all);
     }
     let commands = [

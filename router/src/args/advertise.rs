@@ -1,6 +1,6 @@
 //! The value of `--advertise`.
 
-use crate::settings::Advertise;
+use proxy::settings::Advertise;
 
 pub(super) fn advertise(text: &str) -> Result<Advertise, String> {
     let address = |address: &str| {

@@ -7,7 +7,7 @@ use clap::{FromArgMatches as _, Id};
 use service::logins::without_login;
 
 use super::{ClientPort, Options, command, mcrouter, values};
-use crate::settings::StateSource;
+use proxy::settings::StateSource;
 
 impl Options {
     /// Parses a command line that begins with the program's name. It may contain mcrouter's options.
@@ -24,7 +24,7 @@ impl Options {
 
     /// The options for a router inside another program. All values count as given, because the program may have set
     /// them, and the router has no default state directory.
-    pub(crate) fn for_embedding(self) -> Self {
+    pub fn for_embedding(self) -> Self {
         Self {
             has_default_timeout: false,
             has_default_tko: false,

@@ -4,7 +4,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// The values of `--log-format`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     #[default]
     Text,
     Json,
@@ -29,11 +29,30 @@ pub(crate) fn levels(text: &str) -> Result<Targets, String> {
     let mut modules = Vec::new();
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.split_once('=') {
-            Some((module, named)) => modules.push((module.trim(), level(named)?)),
+            Some((module, named)) => {
+                let level = level(named)?;
+                modules.extend(paths(module.trim()).map(|path| (path, level)));
+            }
             None => default = level(word)?,
         }
     }
     Ok(Targets::new().with_targets(modules).with_default(default))
+}
+
+/// The crates that `router` stands for, besides itself.
+const PARTS: [&str; 3] = ["proxy", "control", "admin"];
+
+/// The module paths that a name covers. `router::upstream` finds its module in any part of the router, and
+/// `router::control` is that part.
+fn paths(module: &str) -> impl Iterator<Item = String> {
+    let inside = module
+        .strip_prefix("router")
+        .filter(|rest| rest.is_empty() || rest.starts_with("::"));
+    let in_parts = inside
+        .into_iter()
+        .flat_map(|rest| PARTS.map(|part| format!("{part}{rest}")));
+    let part = module.strip_prefix("router::");
+    in_parts.chain(part.into_iter().chain([module]).map(str::to_owned))
 }
 
 fn level(name: &str) -> Result<LevelFilter, String> {
@@ -51,6 +70,7 @@ fn level(name: &str) -> Result<LevelFilter, String> {
 #[cfg(test)]
 mod tests {
     use super::levels;
+    use tracing::Level;
     use tracing_subscriber::filter::{LevelFilter, Targets};
 
     #[test]
@@ -64,10 +84,18 @@ mod tests {
         ] {
             assert_eq!(levels(text), Ok(Targets::new().with_default(level)), "{text:?}");
         }
-        let by_module = Targets::new()
-            .with_target("router::worker", LevelFilter::DEBUG)
-            .with_default(LevelFilter::WARN);
-        assert_eq!(levels("router::worker=debug, warning"), Ok(by_module));
+    }
+
+    #[test]
+    fn the_name_router_covers_its_parts() {
+        let shows = |text, module| levels(text).expect("levels").would_enable(module, &Level::DEBUG);
+        assert!(shows("router::worker=debug, warning", "proxy::worker::dispatch"));
+        assert!(shows("proxy::worker=debug", "proxy::worker::dispatch"));
+        assert!(shows("router::control=debug", "control::driver"));
+        assert!(shows("router=debug", "admin::edit"));
+        assert!(shows("router=debug", "router::startup"));
+        assert!(!shows("router::worker=debug", "proxy::upstream"));
+        assert!(!shows("router=debug", "coordination::link"));
     }
 
     #[test]

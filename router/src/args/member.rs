@@ -7,12 +7,12 @@ use decisions::role::Presence;
 use tokio::sync::watch;
 
 use super::{Coordinator, Options};
-use crate::member::RouterStart;
-use crate::upstream::own_server::OwnServer;
+use control::member::RouterStart;
+use proxy::upstream::own_server::OwnServer;
 
 /// The program around a router. The members keep the pool's list of servers, so the router's own list does not matter.
 #[derive(Debug, Clone)]
-pub(crate) struct Host {
+pub struct Host {
     /// The router takes its name from there.
     pub presence: watch::Sender<Presence>,
     pub own_server: Option<Arc<dyn OwnServer>>,

@@ -19,7 +19,7 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
-pub(crate) use member::Host;
+pub use member::Host;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};
@@ -30,8 +30,8 @@ use values::{
     admin, bytes, connections, moment, octal, param, port, resolver, route_prefix, threads, timeout,
 };
 
-use crate::route::config::zone::OwnZone;
-use crate::settings::{Advertise, StateSource};
+use proxy::route::config::zone::OwnZone;
+use proxy::settings::{Advertise, StateSource};
 
 /// The default port of DNS servers.
 pub(crate) const DNS_PORT: u16 = 53;
@@ -800,7 +800,7 @@ pub struct Options {
         value_name = "FORMAT"
     )]
     #[arg(help_heading = heading::ADMIN, hide_short_help = true)]
-    pub(crate) log_format: log::Format,
+    pub log_format: log::Format,
 
     /// Check the configuration and exit
     ///
@@ -868,26 +868,26 @@ pub struct Options {
     pub is_port_off: bool,
     /// For how long a server stays marked down at least: mcrouter's `--probe-timeout-initial`.
     #[arg(skip)]
-    pub(crate) first_probe_after: Duration,
+    pub first_probe_after: Duration,
     /// Whether `--server-timeout` was left out.
     #[arg(skip)]
-    pub(crate) has_default_timeout: bool,
+    pub has_default_timeout: bool,
     /// Whether `--timeouts-until-tko` was left out.
     #[arg(skip)]
-    pub(crate) has_default_tko: bool,
+    pub has_default_tko: bool,
     /// Whether `--on-partition` was left out.
     #[arg(skip)]
-    pub(crate) has_default_partition: bool,
+    pub has_default_partition: bool,
     #[arg(skip)]
-    pub(crate) host: Option<Host>,
+    pub host: Option<Host>,
     #[arg(skip)]
-    pub(crate) state_source: StateSource,
+    pub state_source: StateSource,
     /// Whether the configuration in the state directory may stand in for a file that has an error.
     #[arg(skip = true)]
-    pub(crate) has_saved_config: bool,
+    pub has_saved_config: bool,
     /// Whether the router has an address that a restart keeps, and is no member.
     #[arg(skip)]
-    pub(crate) is_installed: bool,
+    pub is_installed: bool,
 }
 
 const EXAMPLES: &str = "\

@@ -8,7 +8,7 @@ use std::time::Duration;
 use service::amount;
 
 use super::DNS_PORT;
-use crate::route::config::pool_settings::{CONNECTIONS_MAX, REPLICAS_MAX};
+use proxy::route::config::pool_settings::{CONNECTIONS_MAX, REPLICAS_MAX};
 
 /// Maximum number of worker threads. A larger number was probably meant for mcrouter's `-t`, which is a
 /// timeout.

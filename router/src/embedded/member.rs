@@ -8,11 +8,11 @@ pub use decisions::role::Security;
 pub use servers::stream::Stream;
 
 use crate::args::{Host, Options, hints};
-pub use crate::member::{Ending, Identity, OpenServer, RouterStart, SavedItems, Wishes};
-pub use crate::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
 use crate::startup;
 use crate::startup::running::{Running, Signals};
-pub use crate::upstream::own_server::OwnServer;
+pub use control::member::{Ending, Identity, OpenServer, RouterStart, SavedItems, Wishes};
+pub use proxy::net::service_manager::{KeptSockets, is_supervised, report_ready, take_stored};
+pub use proxy::upstream::own_server::OwnServer;
 
 /// Applies the words of `--router-args` to the options that `hearth serve` has chosen.
 pub fn overridden(options: Options, args: &[OsString]) -> Result<Options, String> {

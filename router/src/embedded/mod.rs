@@ -13,11 +13,11 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::args::{Options, hints, log};
-use crate::database::sample;
-use crate::net::inherited;
 use crate::startup;
 use crate::startup::running::{Running, Signals};
 use crate::tools::check_config;
+use proxy::database::sample;
+use proxy::net::inherited;
 
 /// A running router. Dropping the handle stops it. [`Handle::shutdown`] first answers the open requests.
 pub struct Handle {
@@ -166,7 +166,7 @@ fn one_shot_output(options: &Options) -> Option<Result<String, String>> {
     }
     if let Some([op, key]) = options.explain.as_deref() {
         return Some(
-            configuration(options).and_then(|config| crate::route::tree::explain::explain(&config, op, key)),
+            configuration(options).and_then(|config| proxy::route::tree::explain::explain(&config, op, key)),
         );
     }
     if let Some([client, keys @ ..]) = options.like.as_deref() {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use coordination::records::Addresses;
 
 use crate::args::Options;
-use crate::route::tree::Config;
+use proxy::route::tree::Config;
 
 /// Puts this machine's address in place of `0.0.0.0` and `::`. That is its address on the way to the servers, or
 /// else that of its name `host`.

@@ -24,20 +24,20 @@ use super::cluster::Coordination;
 use super::error::StartError;
 use super::{cluster, configuration, settings};
 use crate::args::Options;
-use crate::control::change_status::ChangeStatus;
-use crate::control::shared::Shared;
-use crate::control::{ConfigFile, CopyLimit, Driver, Place, Saved};
-use crate::database::Database;
-use crate::role;
-use crate::route::config::live_state::LiveState;
-use crate::route::tree::Config;
-use crate::server_lists::ServerLists;
-use crate::settings::Settings;
-use crate::shared::{ConfigStatus, DelayedFlush};
-use crate::worker::common::Common;
+use control::change_status::ChangeStatus;
+use control::role;
+use control::shared::Shared;
+use control::{ConfigFile, CopyLimit, Driver, Place, Saved};
+use proxy::database::Database;
+use proxy::route::config::live_state::LiveState;
+use proxy::route::tree::Config;
+use proxy::server_lists::ServerLists;
+use proxy::settings::Settings;
+use proxy::shared::{ConfigStatus, DelayedFlush};
+use proxy::worker::common::Common;
 
 /// A router whose options and configuration are valid. It has not touched its state directory yet.
-pub(crate) struct Checked {
+pub struct Checked {
     pub settings: Arc<Settings>,
     /// The client of etcd, if that is the coordinator.
     pub etcd: Option<Arc<Etcd>>,
@@ -52,7 +52,7 @@ pub(crate) struct Checked {
 
 /// The components of a router before it starts. The caller runs the pending-delete ledger with `membership`,
 /// starts the workers, and passes `driver` to `Control::new`.
-pub(crate) struct Assembled {
+pub struct Assembled {
     pub shared: Arc<Shared>,
     pub common: Arc<Common>,
     pub driver: Driver,
@@ -62,12 +62,7 @@ pub(crate) struct Assembled {
 
 impl Checked {
     /// Reads the files that the options name. It uses the embedded `nodes` if no other servers are given.
-    pub(crate) fn new(
-        options: &Options,
-        threads: usize,
-        nodes: &[Handle],
-        disk: &Disk,
-    ) -> Result<Self, StartError> {
+    pub fn new(options: &Options, threads: usize, nodes: &[Handle], disk: &Disk) -> Result<Self, StartError> {
         let settings = Arc::new(settings::settings(options, threads, options.load_tls()?));
         let live = settings::live_state(options, &settings.tls);
         let database = settings::database(options, &live)?;
@@ -89,7 +84,7 @@ impl Checked {
     }
 
     /// Builds the router's components from the saved state in the state directory, which `ledger` has locked.
-    pub(crate) fn assemble(
+    pub fn assemble(
         self,
         options: &Options,
         ledger: Arc<Ledger>,
@@ -128,7 +123,7 @@ impl Checked {
             true => Reach::Unknown,
             false => Reach::Enough,
         };
-        let proxy = Arc::new(crate::shared::Shared {
+        let proxy = Arc::new(proxy::shared::Shared {
             settings: self.settings,
             addresses: control_settings.addresses,
             live: self.live,
@@ -174,7 +169,7 @@ impl Checked {
 }
 
 /// `name` identifies this router to the others.
-pub(crate) fn control_settings(
+pub fn control_settings(
     options: &Options,
     ledger: &Ledger,
     name: String,

@@ -1,4 +1,4 @@
-//! The background thread: the [tasks](crate::tasks), the admin server and signals. It is never on the request path.
+//! The background thread: the [tasks](control::tasks), the admin server and signals. It is never on the request path.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -13,12 +13,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::warn;
 
 use super::running::{Signals, Stop};
-use crate::admin::{self, Admin, journal};
-use crate::control::shared::Shared;
-use crate::control::{ConfigFile, Control, Driver, ListsInForce};
-use crate::member::{Identity, Membership};
-use crate::tasks::{Ending, Started, Tasks};
-use crate::worker::common::Common;
+use admin::{self, Admin, journal};
+use control::member::{Identity, Membership};
+use control::shared::Shared;
+use control::tasks::{Ending, Started, Tasks};
+use control::{ConfigFile, Control, Driver, ListsInForce};
+use proxy::worker::common::Common;
 
 /// The background thread's inputs.
 pub(crate) struct Background {

@@ -12,11 +12,11 @@ use servers::clock;
 
 use super::running::{Running, Signals};
 use crate::args::Options;
-use crate::route::engine::task::TaskContext;
-use crate::route::engine::{Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, Tried};
-use crate::route::tree::Config;
-use crate::wire::request::{OwnedRequest, RequestRef};
-use crate::worker::{Control, config_barrier};
+use proxy::route::engine::task::TaskContext;
+use proxy::route::engine::{Answer, Blueprint, Explanation, Handle, Route, RouteContext, Step, Tried};
+use proxy::route::tree::Config;
+use proxy::wire::request::{OwnedRequest, RequestRef};
+use proxy::worker::{Control, config_barrier};
 
 /// A key that makes the faulty route handle panic as soon as it gets the request.
 const AT_ONCE: &str = "bug-at-once";
@@ -77,7 +77,7 @@ impl Router {
         let options = Options::read(args).expect("good arguments");
         let router = Self(super::start(options.for_embedding(), Signals::Ignore, None).expect("it starts"));
         router.configure(|good| {
-            Blueprint::new(crate::route::engine::Effect::to(&good), move |builder| {
+            Blueprint::new(proxy::route::engine::Effect::to(&good), move |builder| {
                 Rc::new(Faulty(builder.once(&good)))
             })
         });

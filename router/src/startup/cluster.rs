@@ -18,9 +18,9 @@ use service::admin::{Access, Token};
 
 use super::error::StartError;
 use crate::args::{Coordinator, Options};
-use crate::role::{Http, Network, Role, Setup};
-use crate::route::config::live_state::LiveState;
-use crate::settings::Settings;
+use control::role::{Http, Network, Role, Setup};
+use proxy::route::config::live_state::LiveState;
+use proxy::settings::Settings;
 
 /// Creates the resolver for host names and discovery sources.
 pub(super) fn resolver(
@@ -44,7 +44,7 @@ pub(super) fn resolver(
 
 /// A router's way to the records of its cluster.
 #[derive(Default)]
-pub(crate) struct Coordination {
+pub struct Coordination {
     /// `None` without a coordinator.
     pub store: Option<Arc<dyn Store>>,
     pub role: Option<Arc<Role>>,
@@ -94,7 +94,7 @@ pub(super) fn coordinator(
 }
 
 /// The way to a coordinator that is one of the routers. The caller must [run](Role::run) the role.
-pub(crate) fn among_routers(
+pub fn among_routers(
     (options, router): (&Options, &Settings),
     (token, network): (Option<Token>, Arc<dyn Network>),
     (ledger, settings): (&Arc<Ledger>, &decisions::Settings),

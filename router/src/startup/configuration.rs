@@ -12,12 +12,12 @@ use tracing::error;
 use super::error::StartError;
 use super::settings;
 use crate::args::Options;
-use crate::control::Saved;
-use crate::route::config::check::ConfigError;
-use crate::route::config::live_state::LiveState;
-use crate::route::tree::Config;
-use crate::settings::Settings;
-use crate::shared::ConfigStatus;
+use control::Saved;
+use proxy::route::config::check::ConfigError;
+use proxy::route::config::live_state::LiveState;
+use proxy::route::tree::Config;
+use proxy::settings::Settings;
+use proxy::shared::ConfigStatus;
 
 /// The source of the initial configuration, and the files to watch for changes.
 pub(super) struct ConfigOrigin {
@@ -191,7 +191,7 @@ pub(super) fn find(
 #[cfg(test)]
 mod tests {
     use crate::args::Options;
-    use crate::route::tree::explain::explain;
+    use proxy::route::tree::explain::explain;
 
     #[test]
     fn keys_are_where_a_client_put_them_by_the_part_that_it_hashed() {

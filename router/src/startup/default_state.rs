@@ -21,7 +21,7 @@ use invalidation::SpoolError;
 use rustix::fs::Access;
 
 use crate::args::Options;
-use crate::net::inherited::Inherited;
+use proxy::net::inherited::Inherited;
 
 /// The router that uses the directory locks this file. It has that router's [`Places::user`].
 const USER_FILE: &str = "used-by";
@@ -298,7 +298,7 @@ impl DefaultState {
                 || !path.is_symlink() && paths_in(path).is_ok_and(|inside| inside.iter().any(is_segment))
         });
         // This file comes last, so that the next start finishes an interrupted removal or copy.
-        paths.push(self.path.join(crate::control::Saved::FILE));
+        paths.push(self.path.join(control::Saved::FILE));
         Ok(paths)
     }
 

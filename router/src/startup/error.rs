@@ -9,11 +9,11 @@ use servers::tls::TlsError;
 use service::admin::{TokenError, client};
 use service::secret_file;
 
-use crate::control::ChangeError;
-use crate::database::DatabaseError;
+use control::ChangeError;
+use proxy::database::DatabaseError;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
+pub enum StartError {
     #[error("{0}")]
     Config(#[from] ConfigError),
     #[error("no servers: add --sharded, --replicated, --embedded, --config or --gossip-seed")]

@@ -10,13 +10,13 @@ use tokio::sync::watch;
 use super::error::StartError;
 use super::running::{LedgerThread, Vital};
 use crate::args::{Coordinator, Options};
-use crate::role::Role;
-use crate::settings::Settings;
-use crate::settings::StateSource;
+use control::role::Role;
+use proxy::settings::Settings;
+use proxy::settings::StateSource;
 
 /// Opens the ledger of pending deletes. With a state directory, it locks the directory and loads the saved entries.
 /// In a cluster, a directory that comes from another `home` gets a new router id.
-pub(crate) fn open(
+pub fn open(
     options: &Options,
     settings: &Settings,
     disk: &Disk,

@@ -14,9 +14,9 @@ use socket2::{Domain, SockRef, Socket, Type};
 use super::error::StartError;
 use super::sockets::Sockets;
 use crate::args::Options;
-use crate::net::inherited;
-use crate::net::service_manager::{self, KeptSockets};
-use crate::worker::listener::{self, Listeners, Place};
+use proxy::net::inherited;
+use proxy::net::service_manager::{self, KeptSockets};
+use proxy::worker::listener::{self, Listeners, Place};
 
 /// The sockets of `--listen-sock-fd` or of a socket unit. They replace the plain port.
 fn passed(options: &Options) -> Vec<RawFd> {

@@ -1,14 +1,14 @@
 //! Router startup: sockets, workers, embedded nodes and the admin server.
 
 mod addresses;
-pub(crate) mod assemble;
+pub mod assemble;
 pub(crate) mod background;
-pub(crate) mod cluster;
+pub mod cluster;
 mod configuration;
 mod container;
 mod default_state;
 mod error;
-pub(crate) mod ledger;
+pub mod ledger;
 pub(crate) mod member_sockets;
 mod own_address;
 pub(crate) mod running;
@@ -31,11 +31,11 @@ use service::admin::{Access, Token};
 use tracing::{info, warn};
 
 use crate::args::{Options, warnings};
-use crate::member::Identity;
-use crate::net::inherited::Inherited;
-use crate::net::service_manager::{self, KeptSockets};
-use crate::route::tree::Config;
-pub(crate) use error::StartError;
+use control::member::Identity;
+pub use error::StartError;
+use proxy::net::inherited::Inherited;
+use proxy::net::service_manager::{self, KeptSockets};
+use proxy::route::tree::Config;
 
 /// Loads and checks the configuration that the command line names. Opens only files.
 pub(crate) fn configuration(options: &Options) -> Result<Config, StartError> {

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::error::StartError;
 use crate::args::Options;
-use crate::route::tree::Config;
+use proxy::route::tree::Config;
 
 /// Refuses a router that would send its requests to itself.
 ///

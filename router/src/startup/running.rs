@@ -14,8 +14,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::timeouts::STALLED_LOCK_HOLD_MAX;
-use crate::worker::{Control, WorkerHandle};
+use proxy::timeouts::STALLED_LOCK_HOLD_MAX;
+use proxy::worker::{Control, WorkerHandle};
 
 /// Whether this router handles the process's signals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,15 +12,15 @@ use servers::server::FailureReply;
 use servers::tls::{ServerTls, Tls, Verification};
 
 use crate::args::{FlushPolicy, Options, ProtectDatabase};
-use crate::database::{self, Database, DatabaseError};
-use crate::route::config::big_values::{BigValues, THRESHOLD_MIN};
-use crate::route::config::defaults::{Defaults, Setup, UnknownPrefix};
-use crate::route::config::live_state::LiveState;
-use crate::route::config::timeouts::LocalityTimeouts;
-use crate::route::state::miss_guard::Guards;
-use crate::settings::Settings;
-use crate::timeouts::LONG_DEFAULT;
-use crate::upstream::connection;
+use proxy::database::{self, Database, DatabaseError};
+use proxy::route::config::big_values::{BigValues, THRESHOLD_MIN};
+use proxy::route::config::defaults::{Defaults, Setup, UnknownPrefix};
+use proxy::route::config::live_state::LiveState;
+use proxy::route::config::timeouts::LocalityTimeouts;
+use proxy::route::state::miss_guard::Guards;
+use proxy::settings::Settings;
+use proxy::timeouts::LONG_DEFAULT;
+use proxy::upstream::connection;
 
 /// The most that the windows of all threads for one server hold. If the server stalls, every write in them is in doubt,
 /// and too many doubts would empty it.

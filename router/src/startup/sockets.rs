@@ -9,8 +9,8 @@ use tracing::{info, warn};
 
 use super::error::StartError;
 use crate::args::{CLIENTS_BY_DEFAULT, Options};
-use crate::net::inherited::{self, Inherited};
-use crate::worker::listener::{self, Listeners, Place};
+use proxy::net::inherited::{self, Inherited};
+use proxy::worker::listener::{self, Listeners, Place};
 
 /// File descriptors reserved for logs, listeners, the state directory and the admin server.
 const OTHER_FILES: u64 = 128;

@@ -10,10 +10,10 @@ use super::default_state::{self, DefaultState, Places};
 use super::error::StartError;
 use super::{configuration, takeover};
 use crate::args::Options;
-use crate::control::Saved;
-use crate::net::inherited::Inherited;
-use crate::route::tree::Config;
-use crate::settings::StateSource;
+use control::Saved;
+use proxy::net::inherited::Inherited;
+use proxy::route::tree::Config;
+use proxy::settings::StateSource;
 
 /// Puts the default directory into `line`, if that asks for one. Its previous router may still be running.
 pub(super) fn choose(options: &mut Options, sockets: &Inherited) -> Option<DefaultState> {

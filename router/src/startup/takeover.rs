@@ -13,7 +13,7 @@ use service::admin::Token;
 use service::admin::client::{RequestError, request, request_within};
 
 use super::error::StartError;
-use crate::timeouts::STALLED_LOCK_HOLD_MAX;
+use proxy::timeouts::STALLED_LOCK_HOLD_MAX;
 
 /// Extra time, beyond its drain timeout, that the old router gets to exit during a takeover.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);

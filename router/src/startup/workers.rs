@@ -9,11 +9,11 @@ use tokio::runtime::Builder;
 use super::error::StartError;
 use super::running::Vital;
 use crate::args::Options;
-use crate::route::tree::Config;
-use crate::shared::Shared;
-use crate::worker::common::Common;
-use crate::worker::listener::Listeners;
-use crate::worker::{Worker, WorkerHandle};
+use proxy::route::tree::Config;
+use proxy::shared::Shared;
+use proxy::worker::common::Common;
+use proxy::worker::listener::Listeners;
+use proxy::worker::{Worker, WorkerHandle};
 
 /// Starts one worker thread for each entry of `listeners`.
 pub(super) fn start(

@@ -7,9 +7,9 @@ use coordination::etcd::Login;
 use service::admin::Token;
 
 use crate::args::Options;
-use crate::route::pool::checked::PoolView;
-use crate::route::tree::Config;
 use crate::startup;
+use proxy::route::pool::checked::PoolView;
+use proxy::route::tree::Config;
 
 /// A configuration with which a router can start.
 pub(crate) struct Checked {

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::route::pool::checked::PoolView;
-use crate::route::pool::hash::placing::moved;
-use crate::route::pool::hash::settings::HashSettings;
-use crate::route::tree::Config;
+use proxy::route::pool::checked::PoolView;
+use proxy::route::pool::hash::placing::moved;
+use proxy::route::pool::hash::settings::HashSettings;
+use proxy::route::tree::Config;
 
 /// Number of sample keys. The resulting shares are accurate to 0.2 %.
 const KEYS: usize = 100_000;

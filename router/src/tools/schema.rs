@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::route::config::check::REMARKS;
-use crate::route::config::pool_settings::PoolSettings;
-use crate::route::handles::HANDLES;
+use proxy::route::config::check::REMARKS;
+use proxy::route::config::pool_settings::PoolSettings;
+use proxy::route::handles::HANDLES;
 
 /// Generates the JSON Schema that is published as `ops/config/router.schema.json`.
 pub(crate) fn schema() -> String {

@@ -17,11 +17,11 @@ use service::look_up_in_thread;
 use tokio::time::timeout;
 
 use crate::args::Options;
-use crate::route::engine::Handle;
-use crate::route::pool::hash::settings::WHOLE_KEY;
-use crate::route::tree::explain;
 use crate::startup::configuration;
-use crate::wire::request::Op;
+use proxy::route::engine::Handle;
+use proxy::route::pool::hash::settings::WHOLE_KEY;
+use proxy::route::tree::explain;
+use proxy::wire::request::Op;
 
 /// The keys exclude chance if an unrelated hash would find them all with at most this probability.
 const CHANCE_MAX: f64 = 1e-6;

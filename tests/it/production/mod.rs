@@ -177,7 +177,7 @@ fn status_names_a_router_with_other_servers_and_the_commands_that_make_them_equa
         let log = router.stderr();
         let warnings = log
             .lines()
-            .filter(|line| line.contains("WARN") && line.contains("router::control"));
+            .filter(|line| line.contains("WARN") && line.contains(" control::"));
         assert_eq!(Vec::from_iter(warnings), [""; 0]);
     }
 }

@@ -54,8 +54,8 @@ pub struct Setup {
     pub latency_max_ms: u64,
     /// The name of the safety rule that is disabled in this run. See [`without`].
     pub without: Option<String>,
-    /// Whether to print all bytes that machines send.
-    pub prints_traffic: bool,
+    /// Gets a line for all bytes that a machine sends.
+    pub trace: Option<fn(&str)>,
 }
 
 /// Runs `main` on a machine of its own, and ends all processes when it returns.

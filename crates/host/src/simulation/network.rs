@@ -152,17 +152,17 @@ impl World {
     pub(super) fn send(&mut self, end: End, segment: Segment) {
         let [from, to] = [end, end.other()].map(|end| self.network.socket(end).machine);
         (self.elapsed(), end.0, &segment).hash(&mut self.network.traffic);
-        if self.setup.prints_traffic {
+        if let Some(trace) = self.setup.trace {
             let [from, to] = [from, to].map(|machine| &self.machines[machine.0].name);
             let what = match &segment {
                 Segment::Bytes(bytes) => bytes.escape_ascii().to_string(),
                 other => format!("{other:?}"),
             };
-            println!(
+            trace(&format!(
                 "{:9.3} {from}>{to} #{} {what}",
                 self.elapsed().as_secs_f64(),
                 end.0
-            );
+            ));
         }
         let due = self.now + self.latency(from, to);
         self.network.socket(end).sent.push_back((due, segment));

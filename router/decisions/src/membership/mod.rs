@@ -1,6 +1,6 @@
 //! Decides what a member of `hearth serve` does: which address it takes, whether it may found a cluster, and how its
 //! server gets its place in the pool, whether it may serve, and when it replaces the coordinator.
-//! `router/src/member` collects the facts, and carries the decisions out.
+//! `router/control/src/member` collects the facts, and carries the decisions out.
 
 mod address;
 mod survey;

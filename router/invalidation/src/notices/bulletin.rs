@@ -1,4 +1,6 @@
-//! An item that the router keeps beside the notices, on the same servers. The ledger only carries it.
+//! Carries the item that names the coordinator. Routers that have lost their coordinator still share their servers, so
+//! they find its successor there. The router gives the item its meaning, as a [`Bulletin`]. The ledger polls it on the
+//! connections that it has for the notices, and replaces it with a `cas`.
 
 use std::fmt::Debug;
 use std::io;

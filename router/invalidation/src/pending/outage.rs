@@ -1,6 +1,8 @@
 //! A server's last outage, as the task for its pending deletes has seen it. This module does no I/O.
 //!
-//! After an outage, each router still announces that it does not reach the server. That is no reason to do its work.
+//! A router carries out the pending deletes of another one that cannot reach the server. But when the server itself was
+//! away, all routers announce that, and go on doing so for a moment after its return. Each will soon run its own deletes,
+//! and a second run could remove an item that was stored in between. So help is [put off](Outage::put_off) after an outage.
 
 use std::time::{Duration, Instant};
 

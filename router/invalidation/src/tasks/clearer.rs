@@ -1,5 +1,10 @@
-//! Lets requests use a key while a memcached works off a delete by pattern. A request waits until its key is cleared:
-//! see [`receipts`](super::receipts). A `cache-node` needs none of this, because it forgets all keys at once.
+//! Lets requests use a key while a memcached works off a delete by pattern. A `cache-node` needs none of this, because it
+//! forgets all keys at once.
+//!
+//! 1. [`Ledger::publish_patterns`] tells the workers which keys are affected.
+//! 2. A request for such a key calls [`Ledger::clear`], and waits.
+//! 3. [`Ledger::clear_keys`] deletes the old values of all waiting keys, ahead of the others. It leaves
+//!    [receipts](super::receipts), so that no router deletes a key again after it has got a new value.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,0 +1,93 @@
+//! The requests that routers send to each other's admin ports about the role.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::http::StatusCode;
+use coordination::http::{Answer, Question, Servers};
+use coordination::peer::Peer;
+use coordination::store::{Store, StoreError};
+use decisions::role::{Claim, Holdings};
+use serde_json::json;
+use service::admin::Token;
+
+/// The timeout for asking another router for its coordinator and term.
+pub(super) const ASK_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unanswered {
+    /// The router has no such path: it uses etcd, Kubernetes or no coordinator.
+    NoRole,
+    Failed(String),
+}
+
+/// The simulation has its own network.
+#[async_trait]
+pub trait Network: Send + Sync {
+    /// The store that the router at `address` serves in the term with this digest.
+    fn store(&self, address: &str, term: Option<String>) -> Arc<dyn Store>;
+
+    /// Returns the router's signed report. The request has no token, because the address may be anybody's by now. A
+    /// signed `hint` lets that router ask back.
+    async fn ask(&self, address: &str, hint: Option<String>) -> Result<String, Unanswered>;
+
+    /// Returns the router's records. With a `successor`, the router is the coordinator, and hands over.
+    async fn holdings(&self, address: &str, successor: Option<Claim>) -> Result<Holdings, String>;
+}
+
+pub struct Http(pub Option<Token>);
+
+async fn send(address: &str, question: Question<'_>) -> Result<Answer, String> {
+    let answer = Servers::new(vec![address.to_owned()], None).ask(question).await;
+    answer.map_err(|error| match error {
+        StoreError::Unreachable(why) => why,
+        other => other.to_string(),
+    })
+}
+
+#[async_trait]
+impl Network for Http {
+    fn store(&self, address: &str, term: Option<String>) -> Arc<dyn Store> {
+        Arc::new(Peer::new(address.to_owned(), self.0.clone(), term))
+    }
+
+    async fn ask(&self, address: &str, hint: Option<String>) -> Result<String, Unanswered> {
+        let path = hint.map_or_else(
+            || "/coordinator".to_owned(),
+            |hint| format!("/coordinator?hint={hint}"),
+        );
+        let question = Question {
+            patience: ASK_MAX,
+            ..Question::new(&path, None)
+        };
+        let answer = send(address, question).await.map_err(Unanswered::Failed)?;
+        match serde_json::from_slice::<admin_api::coordinator::Role>(&answer.body) {
+            _ if answer.status == StatusCode::NOT_FOUND => Err(Unanswered::NoRole),
+            Ok(role) if answer.status == StatusCode::OK => Ok(role.signed),
+            _ => Err(Unanswered::Failed(format!(
+                "{address} is not the admin address of a router"
+            ))),
+        }
+    }
+
+    async fn holdings(&self, address: &str, successor: Option<Claim>) -> Result<Holdings, String> {
+        let secret = self.0.as_ref().map(Token::secret).transpose();
+        let secret = secret.map_err(|error| format!("--admin-token: {error}"))?;
+        let authorization = secret.map(|secret| format!("Bearer {secret}"));
+        let body = json!({"successor": successor}).to_string();
+        let usual = Question::new("/coordinator/records", Some(&body));
+        let question = Question {
+            authorization: authorization.as_deref(),
+            // A hand-over waits for the coordinator's disk.
+            patience: usual.patience * if successor.is_some() { 4 } else { 1 },
+            ..usual
+        };
+        let answer = send(address, question).await?;
+        if answer.status == StatusCode::OK {
+            return serde_json::from_slice(&answer.body).map_err(|error| error.to_string());
+        }
+        let refusal = serde_json::from_slice::<admin_api::refusal::Refusal>(&answer.body);
+        Err(refusal.map_or_else(|_| answer.text(), |refusal| refusal.error))
+    }
+}

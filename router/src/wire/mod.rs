@@ -1,8 +1,0 @@
-//! The router's basic types: requests, replies, upstream errors, and the ids of reply recipients.
-
-pub(crate) mod arena;
-pub(crate) mod failure;
-pub(crate) mod fate;
-pub(crate) mod ids;
-pub(crate) mod reply;
-pub(crate) mod request;
