@@ -2,6 +2,7 @@
 //! its eviction queues. It does not depend on commands, sockets or clocks.
 
 mod api;
+mod drafts;
 mod flash;
 mod forget;
 mod geometry;
@@ -9,7 +10,6 @@ mod image;
 mod loan;
 mod shard;
 mod stages;
-mod staging;
 mod upload;
 mod waits;
 mod words;
@@ -31,13 +31,13 @@ pub use api::{
     CasPatch, Change, End, Lookup, NewItem, NewValue, Patch, Read, Seconds, StoreConfig, StoreCounters,
     StoreError, Updated,
 };
+use drafts::{Concatenation, Draft, Pin};
 use geometry::Geometry;
 pub(crate) use image::{Head, in_parallel};
 pub(crate) use loan::{Excerpts, Loan};
 pub(crate) use shard::{Adoption, RestoredShard, ShardReader, Sight, Tables, Ticket, Unstaged, was_read};
 pub use shard::{EvictionListener, Item, Value, Visit};
 use shard::{FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
-use staging::{Concatenation, Pin, Staging};
 pub(crate) use upload::Upload;
 pub(crate) use waits::Waits;
 pub use words::Malformed;
@@ -400,7 +400,7 @@ impl Store {
     ) -> Result<Updated<R>, StoreError> {
         let lock = self.shard(key.hash);
         if incoming.len() > STAGED_ABOVE_BYTES {
-            return Staging::write(lock, key, incoming, now)?.update(key, now, read, incoming, decide);
+            return Draft::write(lock, key, incoming, now)?.update(key, now, read, incoming, decide);
         }
         lock.lock().update(key, now, read, None, decide)
     }

@@ -7,7 +7,7 @@ use arrayvec::ArrayVec;
 
 use super::Store;
 use super::api::{Change, Lookup, NewValue, Read, Seconds, StoreError, Updated};
-use super::shard::{Handle, Item, LOCKED_COPY_BYTES_MAX, PARTS_MAX, STEP_BYTES, Shard, Staged};
+use super::shard::{Drafted, Handle, Item, LOCKED_COPY_BYTES_MAX, PARTS_MAX, STEP_BYTES, Shard};
 use crate::sync::Mutex;
 
 /// The places for the next bytes of an upload, in order. There is room for one more.
@@ -106,7 +106,7 @@ impl Upload<'_> {
     /// Frees the value. Further bytes are dropped, and the update fails.
     pub(crate) fn give_up(&self) {
         if let Some(row) = self.row.take() {
-            self.lock.lock().abandon_if_staged(row);
+            self.lock.lock().abandon_if_drafted(row);
         }
     }
 
@@ -138,7 +138,7 @@ impl Upload<'_> {
             key,
             now,
             read,
-            Some(Staged::Upload(Handle { row, number })),
+            Some(Drafted::Upload(Handle { row, number })),
             |item| {
                 let (mut change, result) = decide(item);
                 if let Change::Put(new) = &mut change {
@@ -147,7 +147,7 @@ impl Upload<'_> {
                 (change, result)
             },
         );
-        if !shard.is_staged(row) {
+        if !shard.is_drafted(row) {
             self.row.set(None);
         }
         updated

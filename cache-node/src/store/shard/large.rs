@@ -69,7 +69,7 @@ pub(super) struct LargeValue {
     pub(super) turn: u64,
     pub(super) links: Links,
     /// Whether the value is still being written and belongs to no item yet.
-    pub(super) staged: bool,
+    pub(super) drafted: bool,
     /// The number of readers that are copying the value outside the shard lock.
     pub(super) readers: u32,
 }
@@ -84,7 +84,7 @@ impl LargeValue {
         queue: Queue::Small,
         turn: 0,
         links: Links::ALONE,
-        staged: false,
+        drafted: false,
         readers: 0,
     };
 
@@ -137,7 +137,7 @@ impl LargeTable {
             len: u32::try_from(len).ok()?,
             // The smallest allocation has room for three.
             pieces: Vec::with_capacity(3),
-            staged: true,
+            drafted: true,
             ..LargeValue::UNUSED
         };
         self.pinned_bytes += len;
@@ -279,7 +279,7 @@ impl Shard {
             match self.write_some(row, written, &value[written..], now) {
                 Ok(bytes) => written += bytes,
                 Err(error) => {
-                    self.abandon_if_staged(row);
+                    self.abandon_if_drafted(row);
                     return Err(error);
                 }
             }
@@ -292,7 +292,7 @@ impl Shard {
     pub(super) fn adopt_large(&mut self, row: u32, head: Location) {
         let value = self.large.row_mut(row);
         value.head = head;
-        value.staged = false;
+        value.drafted = false;
         if value.pieces.len() > 3 {
             value.pieces.shrink_to_fit();
         }
@@ -302,13 +302,13 @@ impl Shard {
     }
 
     /// Whether the value in `row` was written in advance, and is not attached to an item.
-    pub(in crate::store) fn is_staged(&self, row: u32) -> bool {
-        self.large.row(row).staged
+    pub(in crate::store) fn is_drafted(&self, row: u32) -> bool {
+        self.large.row(row).drafted
     }
 
     /// Frees a large value that was written in advance but never attached to an item.
-    pub(in crate::store) fn abandon_if_staged(&mut self, row: u32) {
-        if self.is_staged(row) {
+    pub(in crate::store) fn abandon_if_drafted(&mut self, row: u32) {
+        if self.is_drafted(row) {
             self.free_value(row);
         }
     }
@@ -327,7 +327,7 @@ impl Shard {
     /// Frees a large value that belongs to no item, even if it is still marked as being written or read.
     pub(super) fn free_if_ownerless(&mut self, row: u32) {
         let value = self.large.row(row);
-        if value.head.is_none() && (value.staged || !value.pieces.is_empty()) {
+        if value.head.is_none() && (value.drafted || !value.pieces.is_empty()) {
             self.free_value(row);
         }
     }

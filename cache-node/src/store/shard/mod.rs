@@ -51,7 +51,7 @@ pub(super) use self::index::IndexHit;
 pub(super) use self::item::Handle;
 pub(super) use self::loans::LentValue;
 pub(super) use self::pieces::PARTS_MAX;
-pub(super) use self::put::Staged;
+pub(super) use self::put::Drafted;
 pub(crate) use self::stages::{Adoption, Committed, Sight, Ticket, Unstaged};
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
@@ -336,21 +336,21 @@ impl Shard {
         found.header.cell_bytes() + large
     }
 
-    /// Passes the item to `decide` and applies the returned change. `staged` is a large value that was
+    /// Passes the item to `decide` and applies the returned change. `drafted` is a large value that was
     /// written in advance. The caller frees it if no item takes it.
     pub(super) fn update<'c, R>(
         &mut self,
         key: Lookup<'_>,
         now: Seconds,
         read: Read,
-        staged: Option<Staged<'c>>,
+        drafted: Option<Drafted<'c>>,
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         if let Some(shown) = self.shown_stage(key, now.0) {
-            let apply = |shard: &mut Self, change| shard.replace_hidden(key, now, read, staged, change);
+            let apply = |shard: &mut Self, change| shard.replace_hidden(key, now, read, drafted, change);
             return self.update_staged(key, now, &shown, decide(Some(shown)), apply);
         }
-        self.update_item(key, now, read, staged, decide)
+        self.update_item(key, now, read, drafted, decide)
     }
 
     /// Applies a change to the item that a stage hides. Returns its cas unique.
@@ -360,10 +360,10 @@ impl Shard {
         key: Lookup<'_>,
         now: Seconds,
         read: Read,
-        staged: Option<Staged<'c>>,
+        drafted: Option<Drafted<'c>>,
         change: Change<'c>,
     ) -> Result<u64, StoreError> {
-        let updated = self.update_item(key, now, read, staged, |_hidden| (change, ()))?;
+        let updated = self.update_item(key, now, read, drafted, |_hidden| (change, ()))?;
         Ok(updated.cas)
     }
 
@@ -373,7 +373,7 @@ impl Shard {
         key: Lookup<'_>,
         now: Seconds,
         read: Read,
-        staged: Option<Staged<'c>>,
+        drafted: Option<Drafted<'c>>,
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         let now = now.0;
@@ -389,13 +389,13 @@ impl Shard {
                 if !self.orders.is_empty() {
                     self.note_written(key);
                 }
-                let stored = self.put(key, found, &new, staged, told, now);
+                let stored = self.put(key, found, &new, drafted, told, now);
                 // Remove the flash copy after the write, because eviction may just have moved the old item to
                 // flash.
                 self.forget_on_flash(key);
                 stored?
             }
-            (Change::Restore(new), None) if reserve => self.restore(key, &new, staged, now)?,
+            (Change::Restore(new), None) if reserve => self.restore(key, &new, drafted, now)?,
             (Change::Restore(_), _) => 0,
             (Change::Keep, Some(found)) if told => {
                 self.note(&found, now, Read::PeekWithCas);

@@ -24,7 +24,7 @@ enum CellValue<'a> {
 /// A large value that was written to the shard before the update's `decide` callback ran, and the request
 /// data that it came from.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::store) enum Staged<'c> {
+pub(in crate::store) enum Drafted<'c> {
     /// The large value that was written in advance is the request's complete value.
     Value { value: &'c [u8], row: u32 },
     /// The large value that was written in advance is the item's old value with `more` appended or prepended,
@@ -40,7 +40,7 @@ pub(in crate::store) enum Staged<'c> {
     Upload(Handle),
 }
 
-impl Staged<'_> {
+impl Drafted<'_> {
     /// Returns the table row of the large value that was written in advance, if that value is exactly `value`.
     fn of_value(self, value: &[u8]) -> Option<u32> {
         match self {
@@ -84,15 +84,15 @@ impl Shard {
         key: Lookup<'_>,
         found: Option<FoundItem>,
         new: &NewItem<'_>,
-        staged: Option<Staged<'_>>,
+        drafted: Option<Drafted<'_>>,
         told: bool,
         now: u32,
     ) -> Result<u64, StoreError> {
         let result = match new.body {
-            NewValue::Replace(value) => self.put_value(key, found, new, value, staged, told, now),
+            NewValue::Replace(value) => self.put_value(key, found, new, value, drafted, told, now),
             NewValue::Append(_) | NewValue::Prepend(_) => {
-                match staged.and_then(|staged| staged.of_sum(new.body)) {
-                    Some(handle) => self.put_staged(key, found, new, handle, told, now),
+                match drafted.and_then(|drafted| drafted.of_sum(new.body)) {
+                    Some(handle) => self.put_drafted(key, found, new, handle, told, now),
                     None => self.put_joined(key, found, new, told, now),
                 }
             }
@@ -154,7 +154,7 @@ impl Shard {
 
     /// Stores an upload, or an append or prepend that was concatenated in advance.
     #[cold]
-    fn put_staged(
+    fn put_drafted(
         &mut self,
         key: Lookup<'_>,
         found: Option<FoundItem>,
@@ -183,7 +183,7 @@ impl Shard {
         found: Option<FoundItem>,
         new: &NewItem<'_>,
         value: &[u8],
-        staged: Option<Staged<'_>>,
+        drafted: Option<Drafted<'_>>,
         told: bool,
         now: u32,
     ) -> Result<u64, StoreError> {
@@ -195,7 +195,7 @@ impl Shard {
         if whole_bytes <= self.cell_bytes_max() {
             self.put_cell(key.hash, found, front, CellValue::Whole(value), now)
         } else {
-            self.put_large(key, found, front, value, staged, now)
+            self.put_large(key, found, front, value, drafted, now)
         }
     }
 
@@ -207,13 +207,13 @@ impl Shard {
         found: Option<FoundItem>,
         front: RecordPrefix<'_>,
         value: &[u8],
-        staged: Option<Staged<'_>>,
+        drafted: Option<Drafted<'_>>,
         now: u32,
     ) -> Result<u64, StoreError> {
         let Ok(number) = u32::try_from(value.len()) else {
             return Err(StoreError::TooLarge);
         };
-        if let Some(row) = staged.and_then(|staged| staged.of_value(value)) {
+        if let Some(row) = drafted.and_then(|drafted| drafted.of_value(value)) {
             let handle = Handle { row, number };
             return self.put_cell(key.hash, found, front, CellValue::Large(handle), now);
         }
@@ -224,7 +224,7 @@ impl Shard {
         let found = self.find(key);
         let handle = Handle { row, number };
         let result = self.put_cell(key.hash, found, front, CellValue::Large(handle), now);
-        self.abandon_if_staged(row);
+        self.abandon_if_drafted(row);
         result
     }
 

@@ -9,7 +9,7 @@ use protocol::UnixSeconds;
 
 use super::arena::Location;
 use super::item::{self, Header};
-use super::{FoundItem, Item, ItemValue, Shard, Source, Staged, Value, key_of};
+use super::{Drafted, FoundItem, Item, ItemValue, Shard, Source, Value, key_of};
 use crate::drives::Drives;
 use crate::store::api::{Lookup, NewItem, Seconds, StoreError};
 
@@ -150,7 +150,7 @@ impl Shard {
         &mut self,
         key: Lookup<'_>,
         item: &NewItem<'_>,
-        staged: Option<Staged<'_>>,
+        drafted: Option<Drafted<'_>>,
         now: u32,
     ) -> Result<u64, StoreError> {
         let note = |shard: &Self, whereabouts| {
@@ -162,7 +162,7 @@ impl Shard {
         // at once.
         note(self, Whereabouts::MemoryToo);
         self.log.note_cas_sent(item.cas.unwrap_or(0));
-        let cas = self.put(key, None, item, staged, false, now);
+        let cas = self.put(key, None, item, drafted, false, now);
         let cas = cas.inspect_err(|_error| note(self, Whereabouts::FlashOnly))?;
         self.counters.items_stored -= item.values();
         Ok(cas)

@@ -1,8 +1,8 @@
 //! Copies long values in and out piece by piece, releasing the shard lock in between. A pin protects a value
-//! that is being read. A staging holds a value that is written but not yet attached to an item.
+//! that is being read. A draft holds a value that is written but not yet attached to an item.
 
 use super::api::{Change, End, Lookup, Read, Seconds, StoreError, Updated};
-use super::shard::{Item, LOCKED_COPY_BYTES_MAX, STEP_BYTES, Shard, Staged};
+use super::shard::{Drafted, Item, LOCKED_COPY_BYTES_MAX, STEP_BYTES, Shard};
 use crate::sync::{Mutex, MutexGuard};
 
 /// Keeps a long value from being freed while it is read piece by piece.
@@ -28,7 +28,7 @@ impl Drop for Pin<'_> {
 
 /// A large value that is written to the shard piece by piece before its item is stored. It is freed if no
 /// item takes it over.
-pub(super) struct Staging<'s> {
+pub(super) struct Draft<'s> {
     lock: &'s Mutex<Shard>,
     row: u32,
     /// The bytes that were written so far.
@@ -37,7 +37,7 @@ pub(super) struct Staging<'s> {
     ours: bool,
 }
 
-impl<'s> Staging<'s> {
+impl<'s> Draft<'s> {
     /// Writes a complete large value to the shard, ahead of the update that stores its item.
     pub(super) fn write(
         lock: &'s Mutex<Shard>,
@@ -46,9 +46,9 @@ impl<'s> Staging<'s> {
         now: Seconds,
     ) -> Result<Self, StoreError> {
         let row = lock.lock().begin_large(key, value.len(), now.0)?;
-        let mut staging = Self::of_row(lock, row);
-        staging.push(value, now)?;
-        Ok(staging)
+        let mut draft = Self::of_row(lock, row);
+        draft.push(value, now)?;
+        Ok(draft)
     }
 
     fn of_row(lock: &'s Mutex<Shard>, row: u32) -> Self {
@@ -80,12 +80,12 @@ impl<'s> Staging<'s> {
         incoming: &'c [u8],
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
-        let staged = Staged::Value {
+        let drafted = Drafted::Value {
             value: incoming,
             row: self.row,
         };
         let shard = self.lock.lock();
-        self.update_locked(shard, key, now, read, staged, decide)
+        self.update_locked(shard, key, now, read, drafted, decide)
     }
 
     fn update_locked<'c, R>(
@@ -94,22 +94,22 @@ impl<'s> Staging<'s> {
         key: Lookup<'_>,
         now: Seconds,
         read: Read,
-        staged: Staged<'c>,
+        drafted: Drafted<'c>,
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
-        let updated = shard.update(key, now, read, Some(staged), decide);
+        let updated = shard.update(key, now, read, Some(drafted), decide);
         // Free an unused large value while the shard is still locked, because another thread may reuse its
         // table row afterwards.
-        shard.abandon_if_staged(self.row);
+        shard.abandon_if_drafted(self.row);
         self.ours = false;
         updated
     }
 }
 
-impl Drop for Staging<'_> {
+impl Drop for Draft<'_> {
     fn drop(&mut self) {
         if self.ours {
-            self.lock.lock().abandon_if_staged(self.row);
+            self.lock.lock().abandon_if_drafted(self.row);
         }
     }
 }
@@ -124,7 +124,7 @@ enum PreviousItem<'s> {
 
 /// The result of an append or prepend, written in advance of the update that stores it.
 pub(super) struct Concatenation<'s, 'c> {
-    staging: Staging<'s>,
+    draft: Draft<'s>,
     old: PreviousItem<'s>,
     more: &'c [u8],
     end: End,
@@ -163,7 +163,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         // Unlock first, because dropping a pin takes the lock.
         drop(shard);
         let mut joined = Self {
-            staging: Staging::of_row(lock, begun?),
+            draft: Draft::of_row(lock, begun?),
             old,
             more,
             end,
@@ -175,10 +175,10 @@ impl<'s, 'c> Concatenation<'s, 'c> {
 
     fn fill(&mut self, now: Seconds) -> Result<(), StoreError> {
         if self.end == End::Front {
-            self.staging.push(self.more, now)?;
+            self.draft.push(self.more, now)?;
         }
         match &self.old {
-            PreviousItem::Cell(bytes) => self.staging.push(bytes, now)?,
+            PreviousItem::Cell(bytes) => self.draft.push(bytes, now)?,
             PreviousItem::Pieces(pin) => {
                 let mut offset = 0;
                 let mut step = Vec::with_capacity(STEP_BYTES);
@@ -189,20 +189,20 @@ impl<'s, 'c> Concatenation<'s, 'c> {
                     };
                     chunk[..chunk.len().min(STEP_BYTES)].clone_into(&mut step);
                     drop(shard);
-                    self.staging.push(&step, now)?;
+                    self.draft.push(&step, now)?;
                     offset += step.len();
                 }
             }
         }
         if self.end == End::Back {
-            self.staging.push(self.more, now)?;
+            self.draft.push(self.more, now)?;
         }
         Ok(())
     }
 
     /// Returns the shard lock if the item has not changed since it was copied.
     pub(super) fn if_current(&self, key: Lookup<'_>, now: Seconds) -> Option<MutexGuard<'s, Shard>> {
-        let mut shard = self.staging.lock.lock();
+        let mut shard = self.draft.lock.lock();
         let found = shard.find_alive(key, now.0, false)?;
         let is_current = match (&self.old, shard.large_value(&found)) {
             (PreviousItem::Pieces(pin), Some(handle)) => pin.row == handle.row,
@@ -222,7 +222,7 @@ impl<'s, 'c> Concatenation<'s, 'c> {
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, StoreError> {
         let Self {
-            staging,
+            draft,
             // Bind the old value so that it is dropped only after the shard is unlocked: dropping a pin takes
             // the lock.
             old: _old,
@@ -230,12 +230,12 @@ impl<'s, 'c> Concatenation<'s, 'c> {
             end,
             len,
         } = self;
-        let staged = Staged::Sum {
+        let drafted = Drafted::Sum {
             more,
             end,
             len,
-            row: staging.row,
+            row: draft.row,
         };
-        staging.update_locked(shard, key, now, read, staged, decide)
+        draft.update_locked(shard, key, now, read, drafted, decide)
     }
 }
