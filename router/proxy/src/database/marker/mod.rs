@@ -655,7 +655,7 @@ mod tests {
             ("echo", "a1y", "-"),
             ("echo", "m2 a2x a1y", "~!"),
         ] {
-            let path = format!("../tests/stored/marker-1/{file}.bin");
+            let path = format!("../../tests/stored/marker-1/{file}.bin");
             let marker = Marker::decode(&std::fs::read(path).unwrap()).unwrap();
             assert_eq!(play_on(marker, story, RULE), verdicts, "{file}: {story}");
         }
