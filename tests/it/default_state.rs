@@ -175,6 +175,28 @@ fn a_resize_outlasts_a_new_address_and_a_new_option_for_the_state() {
 
 #[test]
 #[ignore = "slow"]
+fn no_deleted_item_returns_if_one_restart_changes_the_directory_and_the_list() {
+    let servers: [Process; 4] = nodes();
+    let machine = Machine::new();
+    let router = machine.start(&["--sharded", &list(&servers[..3])]);
+    settle(&router);
+    store(&router, "old");
+    let (code, said) = hearth(&router, "remove c --yes");
+    assert_eq!(code, 0, "{said}");
+    let mut client = Client::connect(router.addr());
+    for key in keys() {
+        assert_eq!(client.ask(&format!("delete {key}")), "DELETED");
+    }
+    stop(router);
+
+    let named = machine.home.path().join("named");
+    let router = machine.start(&["--state", named.to_str().unwrap(), "--sharded", &list(&servers)]);
+    settle(&router);
+    assert_eq!(count_of(&router, "old"), 0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn other_servers_get_a_fresh_start_that_leaves_the_former_ones_alone() {
     let [former, other] = nodes();
     let machine = Machine::new();

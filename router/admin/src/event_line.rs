@@ -72,8 +72,8 @@ impl EventLine {
         }
         match (self.event, tone) {
             // Operators' filters select the state of servers by these two targets.
-            (SERVER_DOWN, _) => line!(warn, "router::upstream::connection"),
-            (SERVER_UP, _) => line!(info, "router::upstream::receive"),
+            (SERVER_DOWN, _) => line!(warn, "proxy::upstream::connection"),
+            (SERVER_UP, _) => line!(info, "proxy::upstream::receive"),
             (_, Tone::Warn | Tone::Bad) => line!(warn, "router::events"),
             _ => line!(info, "router::events"),
         }

@@ -83,8 +83,9 @@ pub(super) struct SavedRecord {
 impl Saved {
     pub const FILE: &str = "configurations.json";
 
-    /// Whether a router without a coordinator has saved this, whose options or file had the server lists of `config`.
-    pub fn has_lists_of(&self, config: &Config) -> bool {
+    /// Whether a router without a coordinator has saved this, which now starts with `config`. Its options or file had these
+    /// server lists, or it had made them by resizes. If it had the same port, one common server is enough.
+    pub fn is_continued_by(&self, config: &Config, has_same_port: bool) -> bool {
         let listed = |lists: &Value| {
             let mut found = BTreeSet::new();
             add_listed(lists, &mut found);
@@ -92,8 +93,11 @@ impl Saved {
         };
         let wanted = listed(config.definition.written());
         self.record.as_ref().is_some_and(|record| {
+            let in_force = record.pools.values().flat_map(|pool| &pool.new);
             let is_same = record.source == fingerprint(config.definition.written())
-                || listed(&serde_json::json!(record.written_lists)) == wanted;
+                || listed(&serde_json::json!(record.written_lists)) == wanted
+                || BTreeSet::from_iter(in_force.map(|server| server.address.clone())) == wanted
+                || has_same_port && !self.has_only_other_servers(config);
             record.cluster.is_none() && !wanted.is_empty() && is_same
         })
     }

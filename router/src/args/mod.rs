@@ -392,7 +392,7 @@ pub struct Options {
     #[arg(help_heading = heading::CHANGES, hide_short_help = true)]
     pub rollout_time: Duration,
 
-    /// The directory for the state that outlasts a restart
+    /// The directory for state that outlasts a restart [default: its own]
     ///
     /// It holds the deletes that unreachable servers have missed, and the servers after a resize. It also holds the last
     /// valid configuration, so that the router starts when the file has an error. The default is the directory of the

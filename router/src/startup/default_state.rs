@@ -213,6 +213,16 @@ pub(super) fn is_directory_of(path: &Path, id: &str) -> bool {
         && fs::read(path.join("router-id")).is_ok_and(|found| found == id.as_bytes())
 }
 
+/// Whether the last router in `directory` had the port or the Unix socket of this [`lasting_address`].
+pub(super) fn had_port_of(directory: &Path, address: &str) -> bool {
+    fn port(address: &str) -> &str {
+        let tcp = address.rsplit_once('-').filter(|_| !address.starts_with("unix"));
+        tcp.map_or(address, |(_ip, port)| port)
+    }
+    let user = fs::read_to_string(directory.join(USER_FILE)).unwrap_or_default();
+    user.lines().next().map(port) == Some(port(address))
+}
+
 /// The open [`USER_FILE`].
 #[derive(Debug)]
 struct Reservation(File);

@@ -92,7 +92,7 @@ pub(super) fn enter(
     Ok(())
 }
 
-/// Gives a directory without state that of a stopped router with the same servers, which is in a default directory. The
+/// Gives a directory without state that of the same router before its stop, which is in a default directory. The
 /// router would otherwise forget its resizes and pending deletes when it gets another address, or `--state`.
 pub(super) fn adopt_former(options: &Options, config: &Config, disk: &Disk) -> Result<(), StartError> {
     let is_new = |directory: &&PathBuf| !directory.join(Saved::FILE).exists();
@@ -104,7 +104,13 @@ pub(super) fn adopt_former(options: &Options, config: &Config, disk: &Disk) -> R
         return Ok(());
     };
     let mut formers = places.all();
-    formers.retain(|former| Saved::load(disk.files(), Some(former)).has_lists_of(config));
+    let address = default_state::lasting_address(options, &Inherited::default());
+    formers.retain(|former| {
+        let has_same_port = address
+            .as_ref()
+            .is_some_and(|address| default_state::had_port_of(former, address));
+        Saved::load(disk.files(), Some(former)).is_continued_by(config, has_same_port)
+    });
     formers.sort_by_key(|former| {
         former
             .join(Saved::FILE)
