@@ -217,7 +217,7 @@ impl Control {
         }
     }
 
-    /// Makes the next check of [`Control::watch_files`] now. Returns whether a load is still under way.
+    /// Makes the next check of `Control::watch_files` now. Returns whether a load is still under way.
     pub async fn check_files(&self) -> bool {
         let check = async {
             // Callers that give up must leave no tasks waiting behind a slow load.

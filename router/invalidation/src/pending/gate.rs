@@ -138,7 +138,8 @@ impl ServerBacklog {
         clock::micros() < self.catches_up_until.load(Ordering::Acquire)
     }
 
-    /// Whether the server has lately been [catching up](is_catching_up), so that others may have the last copy of an item.
+    /// Whether the server has lately been [catching up](Self::is_catching_up), so that others may have the
+    /// last copy of an item.
     pub fn may_need_refill(&self) -> bool {
         let until = self.catches_up_until.load(Ordering::Acquire);
         until > 0 && clock::micros().saturating_sub(until) < REFILLS_US

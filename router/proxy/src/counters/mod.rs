@@ -135,7 +135,7 @@ macro_rules! worker_counters {
         #[derive(Debug, Default)]
         pub struct WorkerCounters {
             pub requests: ByOp,
-            /// Replies of servers that went to clients whole. [`Self::results`] also has the keys of multigets.
+            /// Replies of servers that went to clients whole. `Self::results` also has the keys of multigets.
             pub replies: ByKind,
             /// Counts the requests that no server replied to, by error.
             pub failures: ByError,

@@ -35,7 +35,7 @@ impl<const SAMPLES: u64> Average<SAMPLES> {
 const WINDOW: Duration = Duration::from_mins(4);
 pub const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
-/// A counter, and how fast it has grown in the last [`WINDOW`].
+/// A counter, and how fast it has grown in the last `WINDOW`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rated {
     pub count: u64,

@@ -9,7 +9,7 @@
 //! ```
 //! A new connection begins with a handshake that the ledger of pending deletes defines. Requests are queued
 //! while connecting, and rejected while the server is TKO. There are no callbacks: the worker pulls the
-//! replies and the [`Failures`].
+//! replies and the `Failures`.
 
 use std::future::Future;
 use std::io;

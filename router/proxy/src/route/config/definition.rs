@@ -22,7 +22,7 @@ const CHANGEABLE: [&[&str]; 3] = [
     &["copies"],
 ];
 
-/// What a document says about the settings in [`CHANGEABLE`], by pool.
+/// What a document says about the settings in `CHANGEABLE`, by pool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct WrittenLists(BTreeMap<String, Fields>);
 
@@ -46,7 +46,7 @@ pub struct Settings {
     /// `None` if the pool's setting counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<bool>,
-    /// Its values of the settings in [`LABELS`].
+    /// Its values of the settings in `LABELS`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, Value>,
 }

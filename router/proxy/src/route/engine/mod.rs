@@ -1,8 +1,8 @@
 //! The route tree. Each handle takes a request, sends it to its children or to a server, and returns a reply.
 //!
-//! A handle decides in [`Route::step`], and [`walk`] executes the decision. A request to one server needs no
+//! A handle decides in [`Route::step`], and `walk` executes the decision. A request to one server needs no
 //! future and no allocation, whichever handles it passes. Other requests continue as a [`task`]. An
-//! [`explanation`] runs the same steps but sends nothing.
+//! `explanation` runs the same steps but sends nothing.
 //!
 //! A handle exists in two forms: a [`Blueprint`], validated once and shared by all workers, and the instance
 //! that each worker builds from it.
@@ -65,8 +65,8 @@ pub trait Route {
         0
     }
 
-    /// Whether the task begins only when its client's earlier gets that take [several steps](walk::Way) have ended. It
-    /// must be the root of a tree: a handle above it could hold something that those gets wait for.
+    /// Whether the task begins only when its client's earlier gets that take several steps have ended.
+    /// It must be the root of a tree: a handle above it could hold something that those gets wait for.
     fn keeps_order_of_reads(&self) -> bool {
         false
     }
@@ -95,7 +95,7 @@ pub trait Route {
     /// Returns the children from which a client could read `key`, if a client's delete does not wait for all
     /// of them.
     ///
-    /// [Deletes that the router issues itself](own_deletes) go to each of these children. If items are copied
+    /// Deletes that the router issues itself (`own_deletes`) go to each of these children. If items are copied
     /// from one child to another, list the source first.
     fn holders(&self, _key: &[u8]) -> Option<Vec<&Handle>> {
         None

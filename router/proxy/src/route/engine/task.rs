@@ -121,7 +121,7 @@ pub struct WorkerContext {
     pub backlog_seen_at: Cell<Option<Micros>>,
     /// Whether the task that is being polled has joined the line of its key, where no later write can overtake it.
     pub has_joined_line: Cell<bool>,
-    /// What the configuration adds to the [deadline](super::deadline) of each task.
+    /// What the configuration adds to the deadline of each task.
     pub allowed_wait: Cell<Duration>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.
     pub lost_tokens: Cell<u32>,

@@ -101,7 +101,7 @@ impl Reply {
         item.filter(|item| item.flags != CLAIM_FLAGS || !item.data.is_empty())
     }
 
-    /// Whether a reply to [`OwnedRequest::read_metadata`] or [`OwnedRequest::read_item`] shows a placeholder, the
+    /// Whether a reply to `OwnedRequest::read_metadata` or [`OwnedRequest::read_item`] shows a placeholder, the
     /// placeholder item of a key that is being filled.
     pub fn is_placeholder(&self) -> bool {
         let is_empty = |reply: &meta::Response<'_>| match reply.data {

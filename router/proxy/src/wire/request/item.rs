@@ -46,7 +46,7 @@ impl OwnedRequest {
     /// Builds an `mg` that reads everything needed for a [`CopiedItem`]. Returns `None` if the key is too
     /// long to send.
     ///
-    /// Unlike client requests, this request and those below also see [placeholders](super::placeholder).
+    /// Unlike client requests, this request and those below also see placeholders.
     pub fn read_item(&self) -> Option<Self> {
         self.meta_get(b"tfv")
     }

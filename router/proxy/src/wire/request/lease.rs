@@ -8,7 +8,7 @@ pub(crate) use protocol::stage::LEASE_TTL;
 
 use super::{CLAIM_FLAGS, Op, OwnedRequest, ReplyFormat};
 
-/// Appends the request of [`OwnedRequest::ask_for_lease`].
+/// Appends the request of `OwnedRequest::ask_for_lease`.
 pub fn write_ask_for_lease(wire: &mut BytesMut, key: &[u8]) {
     wire.extend_from_slice(format!("me {}\r\n", lease_of(key)).as_bytes());
 }

@@ -16,7 +16,7 @@ pub struct OwnedRequest {
     pub expect: ReplyFormat,
     /// The request in canonical wire format, as sent to a server.
     pub wire: Bytes,
-    /// The data that is needed to check or build the request's reply. See [`KeyRequest::note`].
+    /// The data that is needed to check or build the request's reply. See `KeyRequest::note`.
     pub note: Bytes,
     /// A hash of the client's address, for routes that choose by it. It is 0 if the address is unknown.
     pub from: u64,

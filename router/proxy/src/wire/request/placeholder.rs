@@ -54,7 +54,7 @@ pub fn write_placeholder(
     Some(op)
 }
 
-/// Appends the request of [`OwnedRequest::store_under`].
+/// Appends the request of `OwnedRequest::store_under`.
 pub fn write_store_under(
     wire: &mut BytesMut,
     key: &[u8],

@@ -1,6 +1,6 @@
 //! Client sessions: the state of each connection, and its replies in request order.
 //!
-//! [`Sessions`] assembles the replies for clients and multigets. It sends nothing to servers, which is the
+//! `Sessions` assembles the replies for clients and multigets. It sends nothing to servers, which is the
 //! job of `dispatch`.
 
 pub(crate) mod allowance;

@@ -7,7 +7,7 @@
 //! | server | meta commands of clients | claims |
 //! |---|---|---|
 //! | memcached 1.6.10 or newer, cache-node | sent unchanged | yes, unless cas uniques are off (`-C`), which the first placeholder detects |
-//! | anything else | sent as [classic commands](OwnedRequest::in_classic), or rejected | rejected immediately with `ERROR` |
+//! | anything else | sent as classic commands (`OwnedRequest::in_classic`), or rejected | rejected immediately with `ERROR` |
 //!
 //! memcached 1.5.19 to 1.6.9 would reject the current `ms` syntax and execute the value as commands. 1.6.10 to 1.6.12
 //! refuse every `md` with a cas unique, so they get [a store of an expired item](OwnedRequest::delete_as_store) instead.

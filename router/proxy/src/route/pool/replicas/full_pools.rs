@@ -1,4 +1,4 @@
-//! Which pools with replicas are full, so that their gets need [keep-alives](super::keep_alive). The observer
+//! Which pools with replicas are full, so that their gets need keep-alives. The observer
 //! writes this, and the workers read it.
 
 use std::collections::BTreeMap;

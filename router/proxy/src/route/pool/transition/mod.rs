@@ -8,7 +8,7 @@
 //!
 //! So O never gets a new value, and loses its item before N changes. An item at O is therefore current, and safe to
 //! copy. N has the item before O loses it, so a get that misses at O finds it at N. The copy uses a
-//! [placeholder](super::copy) at N, which any write there removes.
+//! placeholder at N, which any write there removes.
 //!
 //! Routers enter `pull` at different times. A get in `fence` therefore reads N too, where another router may have
 //! stored the key. N was cleaned before the change, and every write since then has reached it.
