@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 120
     # The tests install Debian packages and make network namespaces, so they run as root in a privileged container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v5

@@ -87,7 +87,6 @@ enum Command {
 }
 
 /// Runs the program with the command line and the environment of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     // This comes before the options are parsed, so that a mistake in them refuses the clients too.
     let kept = match std::env::args_os().nth(1) {

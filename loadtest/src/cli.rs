@@ -67,7 +67,6 @@ fn command_line() -> clap::Command {
 }
 
 /// Runs the program `loadtest`. `args` begins with its path.
-#[must_use]
 pub fn main(args: Vec<OsString>) -> ExitCode {
     if args.len() <= 1 {
         return command::both_ways::main().into();

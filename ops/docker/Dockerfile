@@ -1,6 +1,6 @@
 # One static program, and a shell with tools for health checks. From the root of the repository:
 #   docker build -f ops/docker/Dockerfile -t hearth .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN HEARTH_COMMIT=$(ops/commit) RUSTFLAGS="-C target-feature=+crt-static" \

@@ -55,6 +55,10 @@
 //! [`RequestLimits::get_line_len_bytes`].
 #![warn(missing_docs, clippy::indexing_slicing)]
 
+// Only the benchmark uses it.
+#[cfg(feature = "criterion")]
+use criterion as _;
+
 mod error;
 mod exptime;
 mod key;

@@ -120,7 +120,7 @@ impl Shared {
     /// forward first.
     fn cut_within(&self, side: Side, count: usize) -> Option<usize> {
         let mut cut = None;
-        let _ = self.until_cut[side as usize].fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+        let _ = self.until_cut[side as usize].try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
             cut = (left < count).then_some(left);
             match left {
                 WHOLE => None,

@@ -253,7 +253,7 @@ impl Shared {
             let admitted =
                 self.node
                     .connections
-                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |connections| {
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |connections| {
                         (connections < limit).then_some(connections + 1)
                     });
             if admitted.is_ok() {

@@ -423,7 +423,7 @@ impl Sampled {
         let mut at = place + 1;
         while at <= PLACES {
             self.tree[at] = change(self.tree[at]);
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     }
 

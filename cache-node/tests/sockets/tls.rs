@@ -39,7 +39,7 @@ fn client(identity: Option<&str>, versions: &[&'static SupportedProtocolVersion]
     roots
         .add(CertificateDer::from_pem_file(cert("root.pem")).unwrap())
         .unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(certificates::provider());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .unwrap()

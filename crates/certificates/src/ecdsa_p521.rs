@@ -8,7 +8,7 @@ use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
 use p521::ecdsa::{DerSignature, VerifyingKey};
 use p521::pkcs8::DecodePrivateKey as _;
-use rustls::crypto::ring::{self, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::crypto::{KeyProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
 /// The algorithms that verify signatures: ring's, plus P-521.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let ring = ring::default_provider().signature_verification_algorithms;
+    let ring = crate::ring_provider().signature_verification_algorithms;
     // In TLS 1.2 a signature scheme specifies only the digest. The key determines the curve.
     let mut mapping: Vec<_> = ring
         .mapping

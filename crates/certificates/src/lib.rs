@@ -60,8 +60,16 @@ pub fn provider() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: *ecdsa_p521::ALGORITHMS,
         key_provider: &ecdsa_p521::Keys,
-        ..ring::default_provider()
+        ..ring_provider()
     }
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc would slow each first build"
+)]
+fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 /// Reads all certificates in a PEM file. Fails if there are none.

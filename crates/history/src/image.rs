@@ -12,7 +12,7 @@
 //! Version 1 has neither reasons nor costs.
 
 use crate::marks::{Cost, MARKS_MAX, Mark, TEXT_LEN_MAX, Tone};
-use crate::series::{Kind, LEVELS, Series, Step, Subject};
+use crate::series::{Kind, Series, Step, Subject};
 use crate::{History, SUBJECTS_MAX};
 
 const MAGIC: &[u8] = b"hearth history\n";
@@ -170,8 +170,8 @@ impl History {
             return Err(Damaged);
         }
         let mut history = Self::default();
-        for index in 0..LEVELS.len() {
-            history.last[index] = fields.u64()?;
+        for last in &mut history.last {
+            *last = fields.u64()?;
         }
         for _ in 0..fields.count(SUBJECTS_MAX)? {
             let kind = fields.one_of(&Kind::ALL)?;

@@ -263,7 +263,7 @@ fn hits_by_depth(rows: &[Row], missed: &[bool], keys: u32) -> Vec<u64> {
     let add = |tree: &mut Vec<u32>, mut at: usize, up: bool| {
         while at < tree.len() {
             tree[at] = if up { tree[at] + 1 } else { tree[at] - 1 };
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     };
     let sum = |tree: &[u32], mut at: usize| {

@@ -103,7 +103,7 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
     // The first step with more machines than the one before ends a gap, which another member may not have had.
     let mut counted_before = 0;
     let mut wants_fill = true;
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         let since = clock::unix().saturating_sub(ASK_AFTER);
         let next = Duration::from_secs((since.as_secs() / STEP_SECONDS + 1) * STEP_SECONDS);
         sleep(next - since).await;

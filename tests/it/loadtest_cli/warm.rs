@@ -274,7 +274,7 @@ fn no_wave_of_expiries_follows_a_warm_start() {
     let misses = |rows: &[Value]| {
         rows.iter().filter_map(|row| row["misses"].as_f64()).sum::<f64>() / rows.len() as f64
     };
-    for part in rows.chunks_exact(4) {
+    for part in rows.as_chunks::<4>().0 {
         assert_near("the misses of four seconds", misses(part), misses(rows), 0.15);
     }
 }

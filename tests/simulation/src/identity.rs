@@ -33,7 +33,7 @@ impl Plan {
                     .nth(dice.below(2 * self.events.len() + 1));
                 let lasts_ms = dice.pick(&[100, 1000, 3000, 12_000]);
                 self.events.push(Event {
-                    at: near.map_or(Duration::ZERO, |at| at)
+                    at: near.unwrap_or_default()
                         + dice.millis_up_to(if near.is_some() { 500 } else { EVENTS_MS }),
                     lasts: Duration::from_millis(lasts_ms / 2) + dice.millis_up_to(lasts_ms),
                     what,

@@ -186,11 +186,13 @@ impl History<'_> {
                 expires: None,
             })
             .inspect(|_new| drop(self.found(key))),
-            (touch, _) => Some(Known {
-                expires: Some(self.seconds + 50),
-                ..self.found(key)
-            })
-            .filter(|_new| touch.contains("50")),
+            (touch, _) => {
+                let found = self.found(key);
+                touch.contains("50").then_some(Known {
+                    expires: Some(self.seconds + 50),
+                    ..found
+                })
+            }
         };
         self.note(key, after);
     }

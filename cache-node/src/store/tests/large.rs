@@ -220,7 +220,7 @@ fn concurrent_appends_to_a_long_value_are_not_lost() {
     let at = now(&store);
     set(&store, b"key", &vec![b'.'; 150_000], at).unwrap();
     std::thread::scope(|scope| {
-        for thread in [b'a', b'b', b'c'] {
+        for thread in *b"abc" {
             let store = &store;
             scope.spawn(move || {
                 for n in 0..EACH {
@@ -235,7 +235,7 @@ fn concurrent_appends_to_a_long_value_are_not_lost() {
     });
     let value = get(&store, b"key", at).unwrap();
     assert_eq!(value.len(), 150_000 + 3 * EACH * 10);
-    for byte in [b'a', b'b', b'c'] {
+    for byte in *b"abc" {
         assert_eq!(value.iter().filter(|&&other| other == byte).count(), EACH * 10);
     }
     assert_eq!(store.counters().large_bytes, value.len() as u64);

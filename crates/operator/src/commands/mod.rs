@@ -18,13 +18,11 @@ use crate::text::{paragraph, printable_json};
 
 /// Runs a command. The exit code is 0 for success, 1 for a failure or a problem of the cluster, and 2 if the input
 /// was wrong or not confirmed. `status` returns 3 if it has found no problem, but could not ask all routers.
-#[must_use]
 pub fn run(command: &Command) -> ExitCode {
     run_at(command.target(), |session| carry_out(session, command))
 }
 
 /// Runs `hearth promote`, with the exit codes of [`run`].
-#[must_use]
 pub fn run_promote(args: &Promote) -> ExitCode {
     run_at(&args.target, |session| {
         promote::promote(session, args).map(|()| ExitCode::SUCCESS)
@@ -32,7 +30,6 @@ pub fn run_promote(args: &Promote) -> ExitCode {
 }
 
 /// Runs `hearth init`, with the exit codes of [`run`].
-#[must_use]
 pub fn init(args: &Init) -> ExitCode {
     run_at(&args.target, |session| {
         init::init(session, args).map(|()| ExitCode::SUCCESS)

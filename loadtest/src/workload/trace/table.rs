@@ -16,7 +16,7 @@ use crate::text::{peek, utf8};
 /// Number of leading bytes searched for the header row. Titles and empty rows may precede it.
 const START: usize = 1 << 16;
 const ROWS_ABOVE_MAX: usize = 20;
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Maximum row length. A longer row indicates an unclosed quote.
 const ROW_BYTES_MAX: usize = 1 << 20;
 /// The detected dialect of a CSV trace: separator, columns and line endings.

@@ -68,7 +68,7 @@ struct Round {
 impl Role {
     /// Keeps the router with its coordinator, for as long as the router runs.
     pub async fn run(self: Arc<Self>) {
-        for number in 0.. {
+        for number in 0..=usize::MAX {
             let began = clock::now();
             let round = match number {
                 0 => self.ask(Scope::Start).await,

@@ -106,7 +106,7 @@ impl Bucket {
             (after - now <= self.full_after).then_some(after)
         };
         self.full_at
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, taken)
             .is_ok()
     }
 }
