@@ -13,7 +13,7 @@ use super::world::World;
 
 const ROUND_TRIP: Duration = Duration::from_millis(4);
 
-fn is_set_aside(world: &World) -> bool {
+pub(super) fn is_set_aside(world: &World) -> bool {
     let pending = world.running(0).unwrap().shared.pending();
     pending.iter().any(|server| server.replica.is_set_aside())
 }

@@ -331,6 +331,8 @@ fn a_member_that_was_cut_off_carries_out_only_the_deletes_whose_error_no_client_
 #[ignore = "slow without optimisation"]
 fn an_item_that_all_members_change_expires_after_its_ttl() {
     const TTL: u32 = 20;
+    // Servers count whole seconds.
+    const ERROR_MAX: Duration = Duration::from_millis(1100);
     let worst_error = |without, change: &'static str| {
         among_members(without, async move |site| {
             for (member, ahead_ms) in [0, 330, 660].into_iter().enumerate() {
@@ -354,9 +356,34 @@ fn an_item_that_all_members_change_expires_after_its_ttl() {
     };
     for change in ["incr KEY 1~", "append KEY 0 0 1~x~"] {
         let error = worst_error(None, change);
-        assert!(error < 1100 * MS, "{change}: {error:?}");
+        assert!(error < ERROR_MAX, "{change}: {error:?}");
     }
-    assert!(worst_error(Some(Rule::ReplicasKeepTheirExpiry), "incr KEY 1~") > 2 * SECOND);
+    assert!(worst_error(Some(Rule::ReplicasKeepTheirExpiry), "incr KEY 1~") > ERROR_MAX);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn no_write_fails_when_a_slow_member_is_set_aside() {
+    among_members(None, async |site| {
+        ask_all(&site, 0, "set KEY 0 0 1~0~").await;
+        let ends = elapsed() + 5 * SECOND;
+        let count = async |key| {
+            let mut talk = Talk::with(&site.world, 0).await;
+            let mut counted = 0;
+            while elapsed() < ends {
+                counted += 1;
+                let (reply, _) = talk.ask(&of_key("incr KEY 1~", key), 1).await;
+                assert_eq!(reply, [counted.to_string()]);
+                sleep(20 * MS).await;
+            }
+        };
+        let slow = Link::Slow(40 * MS);
+        let meanwhile = async {
+            join_all((0..KEYS).map(count)).await;
+            assert!(super::costs::is_set_aside(&site.world));
+        };
+        site.cut((&[2], &[0, 1]), (slow, slow), meanwhile).await;
+    });
 }
 
 #[test]

@@ -80,9 +80,10 @@ impl Doubt<'_> {
     }
 }
 
+/// A replica that has been set aside meanwhile is asked too. It is only slow, and without its answer the write would fail.
 async fn confirm_abort(replicas: &[&Replica], abort: &Rc<OwnedRequest>, cx: &TaskContext) -> bool {
     let mut is_confirmed = true;
-    for reply in ask_all(replicas, abort, cx) {
+    for reply in Vec::from_iter(replicas.iter().map(|replica| cx.ask(&replica.handle, abort))) {
         is_confirmed &= reply.await.answer() == Some(Answer::Ended);
     }
     is_confirmed || host::without(host::Rule::AbortsAreConfirmed)
