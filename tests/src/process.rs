@@ -80,10 +80,10 @@ fn ours(name: &str) -> Result<PathBuf, String> {
     })
 }
 
-/// Cargo puts a test into `DIRECTORY/deps`, and the programs of the same build into `DIRECTORY`.
+/// Cargo puts a test into `DIRECTORY/build/PACKAGE/HASH/out`, and that build's programs into `DIRECTORY`.
 fn directory_of_this_build() -> Result<PathBuf, String> {
     let test = std::env::current_exe().map_err(|error| format!("the path of this test: {error}"))?;
-    let directory = test.ancestors().nth(2).map(Path::to_owned);
+    let directory = test.ancestors().nth(5).map(Path::to_owned);
     directory.ok_or_else(|| format!("{test:?} is not in a build folder: set HEARTH_BIN_DIR"))
 }
 
