@@ -9,14 +9,8 @@ use tokio::time::sleep;
 use super::plan::{Cluster, Extra};
 use super::script::{SECOND, cluster, in_cluster, set_links};
 use super::talk::Talk;
-use super::world::World;
 
 const ROUND_TRIP: Duration = Duration::from_millis(4);
-
-pub(super) fn is_set_aside(world: &World) -> bool {
-    let pending = world.running(0).unwrap().shared.pending();
-    pending.iter().any(|server| server.replica.is_set_aside())
-}
 
 impl Talk {
     /// Sets thirty keys to `value` again and again for `time`. Returns the time of the slowest set.
@@ -197,7 +191,7 @@ fn a_slow_copy_is_read_again_as_soon_as_another_one_fails() {
         let mut talk = Talk::with(&world, 0).await;
         talk.write_for(2 * SECOND, '1').await;
         set_links(&world, 1, Link::Slow(Duration::from_millis(30)));
-        while !is_set_aside(&world) {
+        while !world.sets_aside(0) {
             assert!(elapsed() < 60 * SECOND);
             talk.ask(&format!("set other:{} 0 0 1~x~", elapsed().as_millis()), 1)
                 .await;
@@ -205,7 +199,7 @@ fn a_slow_copy_is_read_again_as_soon_as_another_one_fails() {
         }
         set_links(&world, 0, Link::Refuses);
         talk.expect_all("1").await;
-        assert!(!is_set_aside(&world));
+        assert!(!world.sets_aside(0));
     });
 }
 
@@ -218,7 +212,7 @@ fn no_copy_is_set_aside_while_several_are_slow() {
         (0..2).for_each(|server| set_links(&world, server, Link::Slow(Duration::from_millis(50))));
         for _ in 0..6 {
             talk.write_for(SECOND, '2').await;
-            assert!(!is_set_aside(&world));
+            assert!(!world.sets_aside(0));
         }
     });
 }

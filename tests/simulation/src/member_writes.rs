@@ -380,7 +380,7 @@ fn no_write_fails_when_a_slow_member_is_set_aside() {
         let slow = Link::Slow(40 * MS);
         let meanwhile = async {
             join_all((0..KEYS).map(count)).await;
-            assert!(super::costs::is_set_aside(&site.world));
+            assert!(site.world.sets_aside(0));
         };
         site.cut((&[2], &[0, 1]), (slow, slow), meanwhile).await;
     });

@@ -265,6 +265,12 @@ impl World {
         if router.machine.is_alive() { running } else { None }
     }
 
+    /// Whether the router has set a slow replica aside.
+    pub(super) fn sets_aside(&self, router: usize) -> bool {
+        let pending = self.running(router).unwrap().shared.pending();
+        pending.iter().any(|server| server.replica.is_set_aside())
+    }
+
     /// Runs `work` in the process of a router, as a request to its admin port does.
     pub(super) async fn ask<T: 'static>(
         &self,
