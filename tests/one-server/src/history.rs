@@ -44,11 +44,11 @@ impl Record {
         })
     }
 
-    /// Whether this `set` failed while it waited for other writes of its key. The router later deletes the key, so that
-    /// no stale value stays. That can also remove a newer value that another router has stored.
+    /// Whether this `set` failed while it waited for other writes of its key, or its stage was in doubt. The router later
+    /// deletes the key, so that no stale value stays. That can also remove a newer value that another router has stored.
     fn is_refused_set(&self) -> bool {
-        let is_refused =
-            matches!(&self.answer, Some((_, Outcome::Error(text))) if text.contains("take too long"));
+        let is_late = |text: &str| text.contains("take too long") || text.contains("has taken too long");
+        let is_refused = matches!(&self.answer, Some((_, Outcome::Error(text))) if is_late(text));
         is_refused && matches!(self.command, Command::Store(Mode::Set, _))
     }
 
