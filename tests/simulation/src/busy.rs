@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use host::Rule;
-use host::simulation::{Dice, Link};
+use host::simulation::{Dice, Link, elapsed};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
@@ -193,6 +193,56 @@ fn clients_that_give_up_sooner_than_the_router_still_get_what_the_servers_send()
             .sum();
         assert!(hits > 800 && hits as u64 > sent * 3 / 4, "{hits} hits of {sent}");
     });
+}
+
+/// A worker of a web site. It reads five pages at once, and stores those that it does not get. Returns its hits.
+async fn read_and_store_pages(world: Rc<World>, worker: usize, until: Duration) -> usize {
+    let router = worker % world.cluster.routers;
+    let mut talk = Talk::with(&world, router).await;
+    let mut dice = Dice(worker as u64);
+    let mut hits = 0;
+    while elapsed() < until {
+        let first = dice.below(295);
+        let keys = Vec::from_iter((first..first + 5).map(|page| format!("{PAGE}{page}")));
+        let get = format!("get {}~", keys.join(" "));
+        let reply = talk.ask_within(SECOND, &get, (&world, router)).await;
+        for key in keys {
+            if reply.iter().any(|line| line.split(' ').nth(1) == Some(&key)) {
+                hits += 1;
+            } else {
+                sleep(Duration::from_millis(15)).await;
+                let set = format!("set {key} 0 0 2000~{}~", "x".repeat(2000));
+                talk.ask_within(SECOND, &set, (&world, router)).await;
+            }
+        }
+    }
+    hits
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn clients_that_store_all_keys_of_a_timed_out_multiget_leave_room_for_hits() {
+    const PAGES_A_SECOND: u32 = 200;
+    const SECONDS: u32 = 10;
+    for cluster in [cluster(1, 1), cluster(1, 2), cluster(2, 2)] {
+        let hits: usize = in_cluster(cluster, async move |world| {
+            store_pages(&world, 300, 2000).await;
+            let page_time = SECOND / PAGES_A_SECOND;
+            for server in &world.servers {
+                server.capacity.limit.set(Limit::Processor(page_time));
+                server.capacity.stored_byte.set(page_time / 2000);
+            }
+            let until = elapsed() + SECONDS * SECOND;
+            let mut workers = JoinSet::new();
+            for worker in 0..180 {
+                workers.spawn_local(read_and_store_pages(Rc::clone(&world), worker, until));
+                sleep(Duration::from_millis(5)).await;
+            }
+            workers.join_all().await.into_iter().sum()
+        });
+        let capacity = (3 * PAGES_A_SECOND * SECONDS) as usize;
+        assert!(hits > capacity * 2 / 3, "{hits} hits of {capacity}, {cluster:?}");
+    }
 }
 
 /// Lets `count` clients send a request each within two seconds. Returns the lines of their replies, and the longest wait.

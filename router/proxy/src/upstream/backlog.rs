@@ -25,8 +25,6 @@ pub(super) struct Backlog {
     pub began: Micros,
     pub grew: Micros,
     pub check_at: Micros,
-    /// The gets whose clients have left, until the worker takes them.
-    pub shed: Vec<(PendingRequest, BytesMut)>,
     /// Whether gets of a pool with replicas have waited here.
     pub has_copies: bool,
     pub client_timeout: ClientTimeout,

@@ -13,6 +13,8 @@ use servers::clock::Micros;
 const MEMORY: Duration = Duration::from_secs(10);
 /// The newest client has a weight of one over this number.
 const SMOOTHING: u32 = 8;
+/// The estimate, or the time of an answer, may be wrong by this part of the timeout.
+const MARGIN_PART: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct ClientTimeout {
@@ -32,8 +34,10 @@ impl ClientTimeout {
         self.known = Some(((before * (SMOOTHING - 1) + waited) / SMOOTHING, now));
     }
 
-    /// The times of arrival of the gets whose clients will probably leave before a reply.
-    pub(super) fn hopeless(&self, now: Micros) -> Range<Micros> {
+    /// The times of arrival of the gets whose clients will probably leave before a reply, if the server needs `answer` for a
+    /// get that is sent now. An earlier limit would make clients time out in a queue that they could have outlasted, and
+    /// waste the parts of their multigets that other servers have answered.
+    pub(super) fn hopeless(&self, answer: Duration, now: Micros) -> Range<Micros> {
         let ago = |span: Duration| {
             Micros(
                 now.0
@@ -41,7 +45,10 @@ impl ClientTimeout {
             )
         };
         match self.get(now) {
-            Some(timeout) => ago(timeout + timeout / 4)..ago(timeout / 2),
+            Some(timeout) => {
+                let last_chance = timeout.saturating_sub(answer + timeout / MARGIN_PART);
+                ago(timeout + timeout / 4)..ago(last_chance.max(timeout / 2))
+            }
             None => now..now,
         }
     }
@@ -57,7 +64,9 @@ mod tests {
     fn only_gets_near_the_timeout_of_many_recent_clients_are_hopeless() {
         let now = Micros(100_000_000);
         let is_hopeless = |timeout: &ClientTimeout, age_ms: u64| {
-            timeout.hopeless(now).contains(&Micros(now.0 - age_ms * 1000))
+            timeout
+                .hopeless(SECOND / 100, now)
+                .contains(&Micros(now.0 - age_ms * 1000))
         };
         let mut timeout = ClientTimeout::default();
         assert!(!is_hopeless(&timeout, 900));
@@ -67,10 +76,13 @@ mod tests {
             (0..50).for_each(|_| timeout.note(waited, SECOND, now));
             let tenth_ms = u64::try_from(waited.as_millis()).unwrap() / 10;
             assert_eq!(
-                [4, 6, 11, 14].map(|tenths| is_hopeless(&timeout, tenths * tenth_ms)),
+                [7, 9, 11, 14].map(|tenths| is_hopeless(&timeout, tenths * tenth_ms)),
                 [false, true, true, false]
             );
         }
+        let at_slow_server = timeout.hopeless(4 * SECOND, now);
+        assert!(at_slow_server.contains(&Micros(now.0 - 3_000_000)));
+        assert!(!at_slow_server.contains(&Micros(now.0 - 2_000_000)));
         assert_eq!(timeout.get(now.after(MEMORY)), None);
     }
 }

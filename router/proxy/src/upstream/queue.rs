@@ -1,6 +1,6 @@
 //! The requests that wait for room in a server's [window](super::window). This module does no I/O.
 //!
-//! - Clients take turns, and each client's requests keep their order.
+//! - Clients take turns, and each client's requests keep their order. A turn has room for the gets of a usual page.
 //! - Writes and the router's own reads go before the gets of clients, because a write can hide its item while it lasts, and
 //!   other writes of the key wait for it.
 //! - A write of an unknown client overtakes nothing that its client may have sent before, and nothing overtakes it.
@@ -16,6 +16,9 @@ use crate::wire::ids::ClientId;
 
 /// How many bytes of urgent requests go before one byte of the others.
 const URGENT_WEIGHT: isize = 16;
+/// A client's gets follow each other until they have cost this much. With a turn for each, a small multiget would wait for
+/// the whole queue several times, and its client would time out after the server has done most of the work.
+pub(crate) const TURN_BYTES: usize = 16 << 10;
 
 /// Whose request waits. Background work of the router has no client.
 pub(crate) type Sender = Option<ClientId>;
@@ -41,6 +44,8 @@ struct Lane<T> {
     /// Each request has its place in the order of arrival.
     requests: VecDeque<(u64, Waiting<T>)>,
     len_bytes: usize,
+    /// The cost of the gets that were sent in its current turn.
+    turn_bytes: usize,
     /// Whether its client has left.
     is_abandoned: bool,
 }
@@ -127,6 +132,7 @@ impl<T> Queue<T> {
             Lane {
                 requests: VecDeque::with_capacity(1),
                 len_bytes: 0,
+                turn_bytes: 0,
                 is_abandoned: false,
             }
         });
@@ -207,15 +213,25 @@ impl<T> Queue<T> {
         }
         let (class, place) = self.next_sender()?;
         let sender = self.rotation[class][place];
-        let cost = cost_if_it_fits(&self.lanes.get(&sender)?.requests.front()?.1)?.cast_signed();
+        let lane = self.lanes.get_mut(&sender)?;
+        let cost = cost_if_it_fits(&lane.requests.front()?.1)?;
+        lane.turn_bytes += cost;
+        let reads_on = (lane.requests.get(1)).is_some_and(|(_, next)| next.class == Class::Read);
+        let keeps_turn = class == 0 && reads_on && lane.turn_bytes < TURN_BYTES;
+        if !keeps_turn {
+            lane.turn_bytes = 0;
+        }
+        let cost = cost.cast_signed();
         self.read_credit = match (self.rotation[1 - class].is_empty(), class) {
             (true, _) => -cost,
             (false, 0) => self.read_credit - cost * URGENT_WEIGHT,
             (false, _) => self.read_credit + cost,
         };
-        self.rotation[class].remove(place);
         let first = self.take_first(sender);
-        self.requeue(sender);
+        if !keeps_turn {
+            self.rotation[class].remove(place);
+            self.requeue(sender);
+        }
         first
     }
 
@@ -327,9 +343,13 @@ mod tests {
         queue
     }
 
-    fn order(mut queue: Queue<&'static str>) -> String {
+    fn order(queue: Queue<&'static str>) -> String {
+        order_at_cost(queue, TURN_BYTES)
+    }
+
+    fn order_at_cost(mut queue: Queue<&'static str>, cost: usize) -> String {
         let order = Vec::from_iter(std::iter::from_fn(|| {
-            queue.pop(|_| Some(100)).map(|waiting| waiting.request)
+            queue.pop(|_| Some(cost)).map(|waiting| waiting.request)
         }));
         assert_eq!((queue.len(), queue.len_bytes(), queue.oldest()), (0, 0, None));
         order.join(" ")
@@ -346,6 +366,15 @@ mod tests {
         ] {
             assert_eq!(order(queue(arrivals)), expected);
         }
+    }
+
+    #[test]
+    fn small_gets_of_one_client_share_a_turn() {
+        let arrivals = "ar1 ar2 ar3 ar4 br1 br2 cr1";
+        assert_eq!(
+            order_at_cost(queue(arrivals), TURN_BYTES.div_ceil(3)),
+            "ar1 ar2 ar3 br1 br2 cr1 ar4"
+        );
     }
 
     #[test]

@@ -201,23 +201,14 @@ impl ServerConnection {
     }
 
     fn fail_unsent(&mut self, waiting: Waiting<Unsent>, error: UpstreamError, now: Micros) {
-        let Unsent {
-            asked, note, wire, ..
-        } = waiting.request;
+        let Unsent { asked, note, .. } = waiting.request;
         self.counters.errors.count(error);
         if matches!(error, UpstreamError::Late | UpstreamError::Shed) {
             self.counters
                 .latency
                 .record(asked.op.family(), now.0.saturating_sub(waiting.since.0));
         }
-        if error == UpstreamError::Shed {
-            self.backlog.shed.push((asked, wire));
-        }
         self.failures.push(asked, &note, error);
-    }
-
-    pub(crate) fn take_shed(&mut self) -> Vec<(PendingRequest, BytesMut)> {
-        std::mem::take(&mut self.backlog.shed)
     }
 
     /// How long a get may wait, so that its reply probably still finds its client.
@@ -268,9 +259,8 @@ impl ServerConnection {
             let write_limit = if has_left { timeout } else { longest };
             is_silent || !waiting.request.asked.op.is_get() && is_over(waiting.since, write_limit)
         });
-        self.backlog
-            .queue
-            .defer(&self.backlog.client_timeout.hopeless(now));
+        let hopeless = self.backlog.client_timeout.hopeless(self.window.allowed(), now);
+        self.backlog.queue.defer(&hopeless);
         let has_expired = !expired.is_empty();
         for waiting in expired {
             self.fail_unsent(waiting, UpstreamError::Late, now);

@@ -275,6 +275,7 @@ impl Core {
         {
             lock.note_replies(self.now);
         }
+        client.delayed_keys.forget_answered(&client.queue);
         let has_just_left = client.hung_up && client.presence != Presence::Left;
         let usage = client.usage();
         if usage.request_bytes + usage.reply_bytes != 0 || !client.memory.is_empty() {

@@ -66,10 +66,14 @@ impl Core {
 
     /// Notes that a client will read none of the replies that it has asked for.
     pub(super) fn lose_client(&mut self, id: ClientId) {
+        let now_us = self.now_us();
         if let Some(client) = self.sessions.clients.get_mut(id)
             && !client.queue.is_empty()
         {
             client.presence = Presence::Left;
+            for key in client.take_lacking_keys() {
+                self.common.writes.shed_gets.note(client.from, key, now_us);
+            }
             if !self.backpressure.servers.is_empty() {
                 self.backpressure.departed.push(id);
             }

@@ -203,10 +203,6 @@ impl RequestSink for Core {
         }
     }
 
-    fn get_failed(&mut self, to: ReplyTo, key: &[u8], error: UpstreamError) {
-        self.note_failed_get(to, key, error);
-    }
-
     fn overwrite_failed(&mut self, to: ReplyTo, request: &RequestRef<'_>, reply: ReplyRef<'_>) {
         self.note_failed_write(to, request, reply);
     }
@@ -908,7 +904,6 @@ impl Core {
 
     #[cold]
     fn report_all_failures(&mut self, id: ServerId) {
-        self.note_shed(id);
         let Some(upstream) = self.servers.get_mut(id) else {
             return;
         };

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use invalidation::ServerBacklog;
 use invalidation::own_items::is_own_name;
-use protocol::meta::KeyScratch;
 use servers::server::FailureReply;
 
 use super::core::Core;
@@ -16,69 +15,16 @@ use super::writes::refused_writes::Refused;
 use crate::route::engine::requester::DROPPED;
 use crate::route::engine::step::Tried;
 use crate::route::engine::task::unix;
-use crate::route::engine::walk::{self, RequestSink as _};
+use crate::route::engine::walk;
 use crate::route::engine::{Explanation, Handle};
 use crate::route::pool::fixed;
-use crate::upstream::PendingRequest;
 use crate::wire::failure::UpstreamError;
 use crate::wire::fate::{Errors, Event, Fate};
-use crate::wire::ids::{ClientId, PoolId, ReplyTo, ServerId};
+use crate::wire::ids::{ClientId, ReplyTo};
 use crate::wire::reply::{Kind, Reply, ReplyRef};
-use crate::wire::request::{FROM_REGION, FROM_ROUTER, KeyRequest, Op, OwnedRequest, RequestRef};
+use crate::wire::request::{FROM_REGION, FROM_ROUTER, Op, OwnedRequest, RequestRef};
 
 impl Core {
-    /// Notes a get whose failure goes to `to`, if that is a client that has left.
-    #[cold]
-    pub(super) fn note_failed_get(&self, to: ReplyTo, key: &[u8], error: UpstreamError) {
-        let is_final = matches!(
-            to,
-            ReplyTo::Client { .. } | ReplyTo::Frame(_) | ReplyTo::Key { .. } | ReplyTo::Line { .. }
-        );
-        if error == UpstreamError::Shed
-            && is_final
-            && let Some(client) = self.client(to).and_then(|id| self.sessions.clients.get(id))
-        {
-            self.common.writes.shed_gets.note(client.from, key, self.now_us());
-        }
-    }
-
-    /// Notes the gets that a server's queue has shed. Call it before their senders get the failures.
-    pub(super) fn note_shed(&mut self, server: ServerId) {
-        let shed = self.servers.get_mut(server).map(|upstream| upstream.take_shed());
-        for (asked, wire) in shed.into_iter().flatten() {
-            // The route of a pool with replicas gets the failure, and passes it on.
-            if asked.attempt.pool == PoolId::NONE {
-                self.note_shed_get(asked, &wire);
-            }
-        }
-    }
-
-    fn note_shed_get(&self, asked: PendingRequest, wire: &[u8]) {
-        let is_clients = |place: usize| match asked.to {
-            ReplyTo::Line { id, part } => {
-                (self.sessions.multigets.get(id)).is_some_and(|get| !get.has_call(part, place))
-            }
-            _ => true,
-        };
-        match protocol::request(wire) {
-            Some(protocol::Request::Get(get)) => {
-                for (_, key) in get
-                    .keys
-                    .into_iter()
-                    .enumerate()
-                    .filter(|(place, _)| is_clients(*place))
-                {
-                    self.note_failed_get(asked.to, key.as_bytes(), UpstreamError::Shed);
-                }
-            }
-            request => {
-                if let Some(single) = request.as_ref().and_then(KeyRequest::of) {
-                    self.note_failed_get(asked.to, single.key(&mut KeyScratch::new()), UpstreamError::Shed);
-                }
-            }
-        }
-    }
-
     /// Whether the client reads the reply to its write.
     pub(super) fn errors_for(&self, (to, quiet): (ReplyTo, bool)) -> Errors {
         let is_read = match to {
@@ -96,11 +42,11 @@ impl Core {
         let Some(client) = self.sessions.clients.get(client) else {
             return false;
         };
-        let key = Some(placement::spooky64(request.key));
+        let key = placement::spooky64(request.key);
         matches!(request.op, Op::Set | Op::Add)
-            && (self.common.writes.shed_gets).take(request.from, request.key, self.now_us())
+            && (self.common.writes.shed_gets).take(request.from, key, self.now_us())
             && !client.has_read
-            && client.dropped_store.replace(key) != key
+            && client.dropped_store.replace(Some(key)) != Some(key)
     }
 
     /// The server on this way at which a store of `client` would take the place of a get.

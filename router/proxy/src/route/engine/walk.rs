@@ -95,10 +95,7 @@ pub(crate) trait RequestSink {
     /// Delivers a reply to a client, or discards the reply to a background request.
     fn answer(&mut self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>);
 
-    /// Called before `to` gets the failure of a get that has passed through handles, or was not sent.
-    fn get_failed(&mut self, _to: ReplyTo, _key: &[u8], _error: UpstreamError) {}
-
-    /// The same for the error of a `set` or a `delete`.
+    /// Called before `to` gets the error of a `set` or a `delete` that has passed through handles, or was not sent.
     fn overwrite_failed(&mut self, _to: ReplyTo, _request: &RequestRef<'_>, _reply: ReplyRef<'_>) {}
 
     /// Records a pending delete. The result is reported through [`RequestTable::reply_to_task`].
@@ -859,11 +856,7 @@ fn conclude<C: RequestSink>(
         quiet,
         note: &note,
     };
-    if let Some(ReplyRef::Failed { error, .. }) = reply
-        && request.op.is_get()
-    {
-        sink.get_failed(to, request.key, error);
-    } else if request.op.ignores_item()
+    if request.op.ignores_item()
         && let Some(reply) = reply.filter(|reply| reply.failed())
     {
         sink.overwrite_failed(to, request, reply);

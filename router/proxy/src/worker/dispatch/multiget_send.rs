@@ -12,6 +12,7 @@ use protocol::{Get, Key, encode};
 use super::{admin_gets, screening};
 use crate::route::engine::walk;
 use crate::upstream::connection::OpenLine;
+use crate::upstream::queue::TURN_BYTES;
 use crate::upstream::{PendingRequest, ServerConnection};
 use crate::wire::ids::{Attempt, CallId, ClientId, MultigetId, ReplyTo, ServerId, Watcher};
 use crate::wire::request::{KeyRequest, Op, ReplyFormat, RequestRef, one_key, retrieval_op};
@@ -26,7 +27,8 @@ pub(super) const FIRST_KEYS_MAX: usize = 256;
 const LATER_KEYS_MAX: usize = 1024;
 /// The same for a `gat` whose values cannot be requested again.
 const UNREPEATABLE_KEYS_MAX: usize = 16;
-/// A portion fills the window of a server at most this often, so that its last line does not wait long.
+/// A portion fills the window of a server at most this often, so that its last line does not wait long. A small window
+/// counts as one turn in the queue, because each portion waits there anew.
 const WINDOWS_MAX: usize = 4;
 /// Maximum line length for `gat` and `gats`. memcached closes the connection on a longer line, which it
 /// allows only for `get` and `gets`. From 1.6.14 on, it allows twice as much.
@@ -319,7 +321,7 @@ impl Core {
         let value_bytes = upstream.window.value_bytes();
         let window_bytes = upstream.window.limit_bytes();
         self.expected.len_bytes += value_bytes;
-        self.expected.is_enough |= self.expected.len_bytes >= WINDOWS_MAX * window_bytes;
+        self.expected.is_enough |= self.expected.len_bytes >= WINDOWS_MAX * window_bytes.max(TURN_BYTES);
         // Other clients are served between the lines.
         let is_full = 2 * retrieval.keys_of(line.part) * value_bytes >= window_bytes;
         let out = upstream.out();

@@ -75,6 +75,11 @@ impl Core {
         if !request.op.is_get() {
             return self.begin_write((id, held.is_some()), root, request, (to, quiet));
         }
+        if !self.backpressure.servers.is_empty()
+            && let Some((seq, client)) = seq.zip(self.sessions.clients.get_mut(id))
+        {
+            client.delayed_keys.note(seq, request.key);
+        }
         let (route, shared) = held.unzip();
         let route = route.as_ref().unwrap_or(root);
         if walk::begin(self, route, request, to, quiet) == Way::InSteps

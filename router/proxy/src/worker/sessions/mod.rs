@@ -5,6 +5,7 @@
 
 pub(crate) mod allowance;
 pub(crate) mod binary;
+mod delayed_keys;
 pub(crate) mod dropped;
 pub(crate) mod error_texts;
 pub mod flow;

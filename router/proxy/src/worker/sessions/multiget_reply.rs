@@ -244,14 +244,6 @@ impl Multiget {
         self.parts_used == 1 && self.waiting == self.parts[0].keys.len() && self.parts[0].calls.is_empty()
     }
 
-    /// Whether a route handle waits for the key at this position of a part's line.
-    pub(crate) fn has_call(&self, part: u32, place: usize) -> bool {
-        let calls = self.parts.get(part as usize).map_or(&[][..], |part| &part.calls);
-        calls
-            .binary_search_by_key(&place, |(called, _)| *called as usize)
-            .is_ok()
-    }
-
     /// Takes the suspended requests that wait for keys of one server's finished part of the multiget, each
     /// with its key's position on the `get` line.
     pub(crate) fn take_calls(&mut self, part: u32) -> Vec<(u32, CallId)> {

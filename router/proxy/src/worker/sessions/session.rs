@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::binary::conversation::Conversation;
+use super::delayed_keys::DelayedKeys;
 use super::dropped::Dropped;
 use super::flow::{Flow, Hold, Resume};
 use super::follower::Followed;
@@ -94,6 +95,7 @@ pub(crate) struct Client {
     pub input: BytesMut,
     pub writes: Writes,
     pub gets: OpenGets,
+    pub delayed_keys: DelayedKeys,
     pub flow: Flow,
     pub memory: Booking,
     /// Whether the next request is an `incr` or `decr` that has waited for an earlier write of its key.
@@ -161,6 +163,7 @@ impl Client {
             input: BytesMut::new(),
             writes: Writes::default(),
             gets: OpenGets::default(),
+            delayed_keys: DelayedKeys::default(),
             flow: Flow::default(),
             memory: Booking::default(),
             has_waited: false,
@@ -227,6 +230,18 @@ impl Client {
     #[inline]
     pub(crate) const fn has_rest(&self) -> bool {
         self.rest.is_some()
+    }
+
+    /// Takes the hashes of the keys for which a client that leaves during an overload has waited in vain.
+    pub(crate) fn take_lacking_keys(&mut self) -> Vec<u64> {
+        let mut hashes = Vec::from_iter(self.delayed_keys.take(&self.queue));
+        if let Some(rest) = &self.rest
+            && !hashes.is_empty()
+        {
+            let unasked = rest.keys.as_keys().into_iter();
+            hashes.extend(unasked.map(|key| placement::spooky64(key.as_bytes())));
+        }
+        hashes
     }
 
     pub(crate) fn keep_rest(&mut self, rest: Rest) {

@@ -35,8 +35,8 @@ pub(crate) struct ShedGets {
     slots: OnceLock<Box<[Mutex<Slot>]>>,
 }
 
-fn locate<'s>(slots: &'s [Mutex<Slot>], from: u64, key: &[u8]) -> (parking_lot::MutexGuard<'s, Slot>, u64) {
-    let hash = placement::spooky64(key) ^ from;
+fn locate<'s>(slots: &'s [Mutex<Slot>], from: u64, key: u64) -> (parking_lot::MutexGuard<'s, Slot>, u64) {
+    let hash = key ^ from;
     (
         slots[usize::try_from(hash % SLOTS as u64).unwrap_or(0)].lock(),
         hash,
@@ -58,8 +58,8 @@ impl ShedGets {
         now_us < until_us
     }
 
-    /// Notes that the client at the address `from` got no answer for `key`.
-    pub(crate) fn note(&self, from: u64, key: &[u8], now_us: u64) {
+    /// Notes that the client at the address `from` got no answer for the key with the hash `key`.
+    pub(crate) fn note(&self, from: u64, key: u64, now_us: u64) {
         let until_us = now_us + LASTS_US;
         self.until_us.store(until_us, Relaxed);
         let slots = self
@@ -74,7 +74,7 @@ impl ShedGets {
     }
 
     /// Whether a store follows a shed get. Each get counts for at most one store.
-    pub(crate) fn take(&self, from: u64, key: &[u8], now_us: u64) -> bool {
+    pub(crate) fn take(&self, from: u64, key: u64, now_us: u64) -> bool {
         if !self.is_overloaded(now_us) {
             return false;
         }
@@ -92,28 +92,31 @@ impl ShedGets {
 mod tests {
     use super::*;
 
+    const KEY: u64 = 0x100;
+    const OTHER: u64 = 0x200;
+
     #[test]
     fn each_shed_get_counts_for_one_store_of_its_key_from_its_address() {
         let shed = ShedGets::default();
-        (0..2).for_each(|_| shed.note(7, b"k", 3));
-        assert!(!shed.take(8, b"k", 4) && !shed.take(7, b"other", 4));
-        assert_eq!([(); 3].map(|()| shed.take(7, b"k", 4)), [true, true, false]);
+        (0..2).for_each(|_| shed.note(7, KEY, 3));
+        assert!(!shed.take(8, KEY, 4) && !shed.take(7, OTHER, 4));
+        assert_eq!([(); 3].map(|()| shed.take(7, KEY, 4)), [true, true, false]);
     }
 
     #[test]
     fn gets_that_are_shed_one_after_the_other_do_not_add_up() {
         let shed = ShedGets::default();
         let end = 4 * SIDE_BY_SIDE_US;
-        (0..=4).for_each(|number| shed.note(7, b"k", number * SIDE_BY_SIDE_US));
-        assert_eq!([(); 2].map(|()| shed.take(7, b"k", end)), [true, false]);
+        (0..=4).for_each(|number| shed.note(7, KEY, number * SIDE_BY_SIDE_US));
+        assert_eq!([(); 2].map(|()| shed.take(7, KEY, end)), [true, false]);
     }
 
     #[test]
     fn a_shed_get_is_forgotten_after_a_few_seconds() {
         let shed = ShedGets::default();
-        shed.note(7, b"k", 0);
-        shed.note(7, b"other", LASTS_US - 1);
-        assert!(!shed.take(7, b"k", LASTS_US) && shed.may_have_any());
-        assert!(!shed.take(7, b"k", 2 * LASTS_US) && !shed.may_have_any());
+        shed.note(7, KEY, 0);
+        shed.note(7, OTHER, LASTS_US - 1);
+        assert!(!shed.take(7, KEY, LASTS_US) && shed.may_have_any());
+        assert!(!shed.take(7, KEY, 2 * LASTS_US) && !shed.may_have_any());
     }
 }
