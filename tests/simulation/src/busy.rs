@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::capacity::{Limit, PAGE};
 use super::faults::Faults;
 use super::operator::Operator;
-use super::plan::{Cluster, Extra, Plan, Process, Way};
+use super::plan::{Cluster, Directory, End, Extra, Plan, Process, Way};
 use super::script::{SECOND, cluster, in_cluster, in_cluster_without, set_links};
 use super::talk::Talk;
 use super::world::World;
@@ -243,6 +243,35 @@ fn clients_that_store_all_keys_of_a_timed_out_multiget_leave_room_for_hits() {
         let capacity = (3 * PAGES_A_SECOND * SECONDS) as usize;
         assert!(hits > capacity * 2 / 3, "{hits} hits of {capacity}, {cluster:?}");
     }
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn the_first_write_to_replicas_succeeds_although_a_server_was_slow_when_the_router_started() {
+    let staging = Cluster {
+        stages: true,
+        ..cluster(2, 2)
+    };
+    in_cluster(staging, async |world| {
+        let faults = Faults::new(&world);
+        let slow = Link::Slow(Duration::from_millis(200));
+        (0..3).for_each(|server| set_links(&world, server, slow));
+        let restart = (End::Kill, Directory::Empty);
+        faults.restart(Process::Router(0), restart, SECOND, Dice(0)).await;
+        sleep(3 * SECOND).await;
+        (0..3).for_each(|server| set_links(&world, server, Link::Open));
+        sleep(5 * SECOND).await;
+        let prepared = || world.stages.counts.get().prepared;
+        let before = prepared();
+        let mut talk = Talk::with(&world, 0).await;
+        for page in 0..10 {
+            assert_eq!(
+                talk.ask(&format!("set {PAGE}{page} 0 0 1~x~"), 1).await.0,
+                ["STORED"]
+            );
+        }
+        assert_eq!(prepared() - before, 20, "each write is staged at both replicas");
+    });
 }
 
 /// Lets `count` clients send a request each within two seconds. Returns the lines of their replies, and the longest wait.

@@ -432,7 +432,10 @@ impl Core {
         {
             self.batch_delay.answered(round_trip_us);
         }
-        upstream.greet_again(self.now);
+        // A write to replicas takes the end of a connection for a restart of its server, and would fail.
+        if self.own_writes.is_empty() || self.config.replicated.is_empty() {
+            upstream.greet_again(self.now);
+        }
         self.nearest = nearer(self.nearest, upstream.deadline());
         let retired = upstream.retired;
         if upstream.unsent() {
