@@ -358,3 +358,81 @@ fn a_client_gets_the_servers_client_error_and_the_key_keeps_its_pending_delete()
         assert_eq!(client.get("k"), None, "{write}");
     }
 }
+
+/// The value of one line of `stats all`.
+fn stat(client: &mut Client, name: &str) -> u64 {
+    client.send(b"stats all\r\n");
+    let lines = Vec::from_iter(std::iter::repeat_with(|| client.line()).take_while(|line| line != "END"));
+    let prefix = format!("STAT {name} ");
+    let value = lines.iter().find_map(|line| line.strip_prefix(&prefix));
+    value.and_then(|value| value.parse().ok()).expect(name)
+}
+
+#[test]
+fn a_servers_client_error_counts_once_as_that_and_as_an_error() {
+    for refusal in ["CLIENT_ERROR", "CLIENT_ERROR not now"] {
+        let server = fake_server(move |stream| {
+            std::thread::spawn(move || {
+                for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                    let reply = match Vec::from_iter(line.split(' '))[..] {
+                        ["new"] => continue,
+                        ["get", "up"] => "VALUE up 0 1\r\n1\r\nEND",
+                        [_, "k", ..] => refusal,
+                        ["version"] => "VERSION 1.6.45",
+                        ["get", ..] => "END",
+                        _ => "ERROR",
+                    };
+                    let _ = (&stream).write_all(format!("{reply}\r\n").as_bytes());
+                }
+            });
+        });
+        for request in ["set k 0 0 3\r\nnew", "delete k", "incr k 1", "get k", "get k l"] {
+            let server = server.to_string();
+            let router = router(&[
+                "--sharded",
+                &server,
+                "--server-timeout=30s",
+                "--disable-miss-on-get-errors",
+            ]);
+            let mut client = Client::of(router.addr());
+            eventually("the server answers", || {
+                client.send(b"get up\r\n");
+                client.values()?.pop().ok_or_else(|| "a miss".to_owned())
+            });
+            let names = ["result_client_error_count", "result_error_count"];
+            let before = names.map(|name| stat(&mut client, name));
+            assert_eq!(client.ask(request), refusal, "{request}");
+            let after = names.map(|name| stat(&mut client, name));
+            assert_eq!(after, before.map(|count| count + 1), "{request}: {refusal}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_background_request_is_no_failed_request_but_a_write_with_noreply_is() {
+    let dead = fake_server(drop);
+    for (route, write, failures) in [
+        (
+            r#"{"type": "AllAsyncRoute", "children": ["PoolRoute|dead"]}"#,
+            "set k 0 0 1\r\nv\r\n",
+            0.0,
+        ),
+        (r#""PoolRoute|dead""#, "set k 0 0 1 noreply\r\nv\r\n", 1.0),
+    ] {
+        let config = format!(r#"{{"pools": {{"dead": {{"servers": ["{dead}"]}}}}, "route": {route}}}"#);
+        let router = router(&["--config-str", &config]);
+        let admin = router.admin_addr().expect("an admin side");
+        let mut client = Client::of(router.addr());
+        client.send(write.as_bytes());
+        eventually("the write has failed", || {
+            let errors = metric(admin, "router_detached_errors_total");
+            (errors >= 1.0).then_some(()).ok_or_else(|| errors.to_string())
+        });
+        eventually("only the client's request counts", || {
+            let counted = metric(admin, "router_failures_total");
+            (counted == failures)
+                .then_some(())
+                .ok_or_else(|| format!("{route}: {counted}"))
+        });
+    }
+}

@@ -137,7 +137,7 @@ macro_rules! worker_counters {
             pub requests: ByOp,
             /// Replies of servers that went to clients whole. `Self::results` also has the keys of multigets.
             pub replies: ByKind,
-            /// Counts the requests that no server replied to, by error.
+            /// Counts the requests of clients that no server replied to, by error.
             pub failures: ByError,
             /// The replies to meta gets, which do not name their keys. The servers' counters have the others.
             pub large_keys: LargeKeys,
@@ -199,6 +199,7 @@ worker_counters! {
         "Requests that got an error because they waited inside the router beyond their deadline";
     suspended_requests "router_suspended_requests" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
+    failed_with_client_error "" [] "Those of `failures` whose client has got the server's `CLIENT_ERROR`";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";
     get_hits "" ["get_hits"] "Keys that were requested and found";
     get_misses "" ["get_misses"] "Keys that were requested and not found";
@@ -221,6 +222,7 @@ impl WorkerCounters {
         match kind {
             Kind::Hit => self.get_hits.get(),
             Kind::Miss => self.get_misses.get(),
+            Kind::ClientError => self.replies.get(kind) + self.failed_with_client_error.get(),
             _ => self.replies.get(kind),
         }
     }

@@ -89,9 +89,7 @@ pub(crate) fn general(shared: &Shared) -> Stats {
     for kind in Kind::ALL {
         stats.push((format!("result_{}_count", kind.name()), replies(kind).to_string()));
     }
-    let refusals = [Kind::UnknownCommand, Kind::ClientError, Kind::ServerError].map(replies);
-    let failed = shared.registry.since_reset(|worker| worker.failures.total());
-    tell! { stats; "result_error_count" = refusals.iter().sum::<u64>() + failed; }
+    tell! { stats; "result_error_count" = shared.registry.since_reset(results::client_visible_errors); }
     stats.extend(errors(shared));
     // These come last, because a reply that is too long is cut at the end.
     tell! { stats; "max_connections" = settings.conn_limit; }

@@ -78,6 +78,11 @@ fn error_replies(worker: &WorkerCounters) -> u64 {
     ERROR_REPLIES.map(|kind| worker.replies.get(kind)).iter().sum()
 }
 
+/// The requests of clients that have failed, or have got an error from a server.
+pub(super) fn client_visible_errors(worker: &WorkerCounters) -> u64 {
+    worker.failures.total() + error_replies(worker)
+}
+
 /// The requests with each failed result. As in mcrouter, a failure at a server counts even if another one has answered.
 fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
     // Some requests fail before they have a server.
@@ -101,7 +106,7 @@ fn failed(registry: &Registry) -> [(&'static str, u64); 7] {
 /// The requests of clients that were sent on, and those that have ended with an error, with any reply, and well.
 fn requests(registry: &Registry) -> [(&'static str, u64); 4] {
     let sent = registry.sum(|worker| Op::ALL.map(|op| worker.requests.get(op)).iter().sum());
-    let errors = registry.sum(|worker| worker.failures.total() + error_replies(worker));
+    let errors = registry.sum(client_visible_errors);
     // Each key of a get counts as a request. A get that has failed may have been answered as a miss.
     let answered = |worker: &WorkerCounters| {
         let kinds = Kind::ALL

@@ -860,7 +860,7 @@ impl Core {
         } else {
             // On an error, the pool's `get_errors` decides between misses and failing the multiget.
             if gets == FailureReply::Error {
-                retrieval.fail_with_line(body);
+                retrieval.fail_with_line(kind, body);
             } else {
                 (self.sessions.counters.masked_get_errors).add(retrieval.misses_of(part) as u64);
             }

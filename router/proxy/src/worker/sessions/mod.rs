@@ -29,6 +29,7 @@ use std::sync::Arc;
 pub(crate) use multiget_reply::Multiget;
 pub(crate) use session::Client;
 
+use bytes::Bytes;
 use client::ValueAt;
 use invalidation::Ledger;
 use servers::clock::Micros;
@@ -418,12 +419,19 @@ impl Sessions {
                 }
             });
         } else {
-            let text = self.error_texts.take(target.to, error);
+            let text = self.take_client_error(target.to, error);
             let line = text.as_deref().unwrap_or(error.line());
             self.answer((id, seq), line.len(), Got::Other, |out| {
                 out.extend_from_slice(line);
             });
         }
+    }
+
+    /// Returns and counts the server's `CLIENT_ERROR`, if that is the cause of the `error` that `to` gets.
+    fn take_client_error(&mut self, to: ReplyTo, error: UpstreamError) -> Option<Bytes> {
+        let line = self.error_texts.take(to, error)?;
+        self.counters.failed_with_client_error.add(1);
+        Some(line)
     }
 
     /// Delivers a reply to a binary protocol client.
@@ -453,7 +461,7 @@ impl Sessions {
                     self.counters.masked_get_errors.add(1);
                     self.counters.get_misses.add(1);
                 } else {
-                    text = self.error_texts.take(target.to, error);
+                    text = self.take_client_error(target.to, error);
                 }
             }
         }
@@ -478,8 +486,8 @@ impl Sessions {
             } => bytes
                 .strip_suffix(protocol::encode::response::END)
                 .unwrap_or_default(),
-            ReplyRef::Encoded { bytes, .. } => {
-                retrieval.fail_with_line(bytes);
+            ReplyRef::Encoded { kind, bytes, .. } => {
+                retrieval.fail_with_line(kind, bytes);
                 &[]
             }
             ReplyRef::Failed { error, gets } => {
@@ -502,6 +510,8 @@ impl Sessions {
     /// Counts a reply that has no recipient.
     pub(crate) fn count_discarded_reply(&self, target: &ReplyTarget<'_>, reply: ReplyRef<'_>) {
         match reply {
+            // No client has sent a background request, so none has failed. A client's `noreply` write has.
+            _ if reply.severity() > severity(Kind::Miss) && target.to == ReplyTo::Discard => {}
             // Only the router's own gets have no recipient. They are no hits or misses of clients.
             ReplyRef::Encoded { kind, .. } if target.op.is_get() => self.counters.replies.count(kind),
             ReplyRef::Encoded { kind, .. } => count(&self.counters, target.op, kind),
@@ -592,8 +602,8 @@ impl Sessions {
                 });
             }
         }
-        if retrieval.failed() {
-            self.counters.replies.count(Kind::ServerError);
+        if let Some(kind) = retrieval.error_kind() {
+            self.counters.replies.count(kind);
         } else {
             (self.counters).count_keys(retrieval.op, retrieval.hits as u64, retrieval.misses());
         }

@@ -133,7 +133,7 @@ struct Part {
 #[derive(Debug, Clone)]
 enum Failure {
     ServerConnection(UpstreamError),
-    Line(Vec<u8>),
+    Line(Kind, Vec<u8>),
 }
 
 impl Multiget {
@@ -482,11 +482,12 @@ impl Multiget {
     }
 
     /// Fails the whole multiget with an error line from a server or route.
-    pub(crate) fn fail_with_line(&mut self, line: &[u8]) {
+    pub(crate) fn fail_with_line(&mut self, kind: Kind, line: &[u8]) {
         if line == OVERLOADED {
             self.is_refused = true;
         } else {
-            self.error.get_or_insert_with(|| Failure::Line(line.to_vec()));
+            self.error
+                .get_or_insert_with(|| Failure::Line(kind, line.to_vec()));
         }
     }
 
@@ -494,8 +495,16 @@ impl Multiget {
     pub(crate) fn settle_refusal(&mut self) {
         if self.is_refused && !self.continues && !self.has_hits() {
             self.error
-                .get_or_insert_with(|| Failure::Line(OVERLOADED.to_vec()));
+                .get_or_insert_with(|| Failure::Line(Kind::ServerError, OVERLOADED.to_vec()));
         }
+    }
+
+    /// The kind of error that the client gets, if the multiget has failed.
+    pub(crate) fn error_kind(&self) -> Option<Kind> {
+        self.error.as_ref().map(|failure| match failure {
+            Failure::ServerConnection(_) => Kind::ServerError,
+            Failure::Line(kind, _) => *kind,
+        })
     }
 
     /// The reply slot of the multiget's first portion.
@@ -562,7 +571,7 @@ impl Multiget {
                 error: *error,
                 gets: FailureReply::Error,
             },
-            Failure::Line(bytes) => ReplyRef::encoded(Kind::ServerError, bytes),
+            Failure::Line(_, bytes) => ReplyRef::encoded(Kind::ServerError, bytes),
         })
     }
 
@@ -593,7 +602,7 @@ impl Multiget {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match &self.error {
             Some(Failure::ServerConnection(error)) => out.extend_from_slice(error.line()),
-            Some(Failure::Line(line)) => out.extend_from_slice(line),
+            Some(Failure::Line(_, line)) => out.extend_from_slice(line),
             None => {
                 out.reserve(self.data.len() + 5);
                 for (_, block) in self.blocks() {
