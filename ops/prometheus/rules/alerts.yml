@@ -125,11 +125,14 @@ groups:
           runbook_url: ops/runbook/RouterDown.md
       - alert: ServerGivenUp
         # A dead machine raises RouterDown or CacheNodeDown. This one fires if more servers are down than those explain.
+        # A separate router has no server, so it explains none. Only members export router_state_disk_full.
         expr: |
           max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1
             unless on (cluster)
-              count by (cluster) (up{job=~"router|cache-node"} == 0)
-                >= count by (cluster) (max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1)
+              count by (cluster) (
+                up{job="cache-node"} == 0
+                  or up{job="router"} == 0 and on (cluster, instance) last_over_time(router_state_disk_full[1d])
+              ) >= count by (cluster) (max by (cluster, server) (router_server_state{state=~"soft_tko|hard_tko"}) == 1)
         for: 30s
         labels: { severity: critical }
         annotations:

@@ -46,6 +46,8 @@ tests:
     input_series:
       - series: 'up{job="router", cluster="main", instance="web2:9311"}'
         values: '1 1 0x20'
+      - series: 'router_state_disk_full{job="router", cluster="main", instance="web2:9311"}'
+        values: '0 0 stale'
       - series: 'router_server_state{cluster="main", instance="web1:9311", server="web2", state="hard_tko"}'
         values: '0 1x21'
       - series: 'router_server_state{cluster="main", instance="web1:9311", server="web3", state="soft_tko"}'
@@ -69,6 +71,23 @@ tests:
           - exp_labels: { severity: critical, cluster: main, server: web3 }
             exp_annotations:
               summary: "Server web3 is down for a router."
+              description: "The server refused connections or timed out. The router uses it again when it answers a probe."
+              runbook_url: "ops/runbook/ServerGivenUp.md"
+
+  # A dead separate router explains no dead server.
+  - interval: 15s
+    input_series:
+      - series: 'up{job="router", cluster="main", instance="r:2"}'
+        values: '1 0x20'
+      - series: 'router_server_state{cluster="main", instance="r:1", server="a", state="hard_tko"}'
+        values: '0x8 1x12'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ServerGivenUp
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: main, server: a }
+            exp_annotations:
+              summary: "Server a is down for a router."
               description: "The server refused connections or timed out. The router uses it again when it answers a probe."
               runbook_url: "ops/runbook/ServerGivenUp.md"
 
