@@ -5,10 +5,12 @@ use std::cell::Cell;
 use std::ops::Range;
 
 use csv::ByteRecord;
+use protocol::Exptime;
 
 use super::columns::{Column, Columns};
 use super::date::{self, DAY_SECONDS, DateError, Dates};
 use super::requests::{Request, Requests, SECONDS_MAX};
+use super::units::Unit;
 use super::{Op, Problem, VALUE_LEN_MAX, operation};
 
 /// How many rows are examined before the first one is read.
@@ -90,7 +92,7 @@ impl Cells {
     /// Continues below another heading. Its numbers and dates are written as those before.
     pub(super) fn go_on_with(&mut self, mut columns: Columns) {
         if columns.time_name == self.columns.time_name {
-            columns.time_unit = self.columns.time_unit;
+            columns.set_time_unit(self.columns.time_unit());
         }
         if let Some(position) = columns.position(Column::Date)
             && !self.columns.has(Column::Date)
@@ -138,7 +140,7 @@ impl Cells {
             .iter()
             .map(|row| self.number(self.cell_of(row, Column::Time)).ok());
         let times = Vec::from_iter(numbers.flatten());
-        self.may_be_serial_days = self.columns.time_unit.is_none()
+        self.may_be_serial_days = self.columns.time_unit() == Unit::Unstated
             && !times.is_empty()
             && times.iter().all(|time| SERIAL_DAYS.contains(time));
         let span =
@@ -147,14 +149,15 @@ impl Cells {
         let is_called_date = self.columns.time_name.to_lowercase().contains("date");
         if self.may_be_serial_days && (is_too_dense || is_called_date) {
             self.may_be_serial_days = false;
-            self.columns.time_unit = Some(DAY_SECONDS);
+            self.columns.set_time_unit(Unit::Of(DAY_SECONDS));
             self.remarks.push("Takes the times for a spreadsheet's dates, in days. If they are seconds, call that column time_s.".to_owned());
         }
     }
 
     fn examine_commands(&mut self, sample: &[ByteRecord]) {
-        // A row with more cells has a separator in its key.
-        let rows = Vec::from_iter(sample.iter().filter(|row| row.len() <= self.columns.count));
+        // A row with more cells has a separator in its key, unless it only ends with empty ones.
+        let is_aligned = |row: &&ByteRecord| row.len() <= self.columns.count || self.request(row).is_ok();
+        let rows = Vec::from_iter(sample.iter().filter(is_aligned));
         for position in self.columns.maybe_commands() {
             let mut values = rows.iter().map(|row| cell(row, position));
             if let Some(other) = values.clone().find(|value| is_no_command(value)) {
@@ -280,7 +283,7 @@ impl Cells {
             .skip(columns.count)
             .any(|field| !field.trim_ascii().is_empty());
         let lacks = (row.len()..columns.count)
-            .any(|position| matches!(columns.at(position), Some(column) if !matches!(column, Column::Op | Column::Ttl)));
+            .any(|position| matches!(columns.at(position), Some(column) if !matches!(column, Column::Op | Column::Ttl | Column::KeySize)));
         if extra || lacks {
             let hint = if extra {
                 ". Put a key or a number with a comma in quotes"
@@ -294,6 +297,8 @@ impl Cells {
             ));
         }
         let field = |column: Column| fields[column as usize];
+        let amount =
+            |column, name, expected| self.amount(field(column), columns.unit(column)?, name, expected);
         let key = field(Column::Key);
         let seconds = match columns.has(Column::Time) {
             true => self.seconds(field(Column::Time), field(Column::Date))?,
@@ -313,11 +318,17 @@ impl Cells {
         let (value_len, is_measured) = if lacks_size {
             (0, false)
         } else if columns.has(Column::ValueSize) {
-            let size = self.whole(field(Column::ValueSize), "the value's size", "bytes such as 200")?;
-            (size, size > 0)
+            let size = amount(Column::ValueSize, "the value's size", "bytes such as 200")?;
+            let key_len = match field(Column::KeySize) {
+                b"" => 0,
+                _ => amount(Column::KeySize, "the key's size", "bytes such as 16")?,
+            };
+            // The value gets the bytes that a stand-in for the key lacks, so that the item has its real size.
+            let lacking = key_len.saturating_sub(key.len() as u64);
+            (size.saturating_add(lacking), size > 0)
         } else if columns.has(Column::Size) {
             // If the size is less than the key's length, treat the value as empty.
-            let size = self.whole(field(Column::Size), "size", "bytes of key and value such as 216")?;
+            let size = amount(Column::Size, "size", "bytes of key and value such as 216")?;
             let value_len = size.saturating_sub(key.len() as u64);
             (value_len, value_len > 0 || (size > 0 && columns.is_ours))
         } else {
@@ -325,7 +336,7 @@ impl Cells {
         };
         let times = match field(Column::Times) {
             b"" => 1,
-            times => self.whole(times, "op_count", "how often, such as 1")?,
+            times => self.amount(times, None, "op_count", "how often, such as 1")?,
         };
         if value_len > VALUE_LEN_MAX.into() {
             return Err(format!(
@@ -339,7 +350,10 @@ impl Cells {
         }
         let ttl = match field(Column::Ttl) {
             b"" => None,
-            ttl => Some(self.whole(ttl, "ttl", "seconds such as 300, 0 for never")?),
+            _ => {
+                let stated = amount(Column::Ttl, "ttl", "seconds such as 300, 0 for never")?;
+                Some(self.ttl_seconds(stated, seconds)?)
+            }
         };
         let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX - 1);
         let request = Request {
@@ -359,6 +373,28 @@ impl Cells {
                 .filter(|ttl| *ttl > 0 || op == Op::Set || (op == Op::Get && columns.is_ours)),
         };
         Ok((request, times))
+    }
+
+    /// The TTL of a request at the time `seconds`, whose row says `stated`.
+    fn ttl_seconds(&self, stated: u64, seconds: f64) -> Result<u64, String> {
+        if !self.columns.has_exptime || stated <= Exptime::RELATIVE_MAX.unsigned_abs() {
+            return Ok(stated);
+        }
+        // Smaller times may count from the start of the log, and a spreadsheet's days count from 1900.
+        if seconds <= SECONDS_MAX || self.columns.time_unit() == Unit::Of(DAY_SECONDS) {
+            return Err(format!(
+                "exptime {stated} is a Unix time, but the time of its row is none. Export the times as dates, or call \
+                 the column `ttl` if it holds seconds"
+            ));
+        }
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "the whole seconds of a positive time"
+        )]
+        let now = seconds as u64;
+        // An item whose time has passed gets the shortest TTL, because 0 means never.
+        Ok(stated.saturating_sub(now).max(1))
     }
 
     /// Puts the date of its own column in front of a time of day.
@@ -385,7 +421,7 @@ impl Cells {
             }
             Err(DateError::NoDate) => {
                 let number = self.number(text.as_bytes())?;
-                return Ok(match self.columns.time_unit {
+                return Ok(match self.columns.unit(Column::Time)? {
                     Some(unit) if unit != 1.0 => number * unit,
                     _ => since_1970(number),
                 });
@@ -435,10 +471,14 @@ impl Cells {
         })
     }
 
-    /// Parses an integer, including spreadsheet forms such as `1,200`, `200.0` or `2E+02`.
-    fn whole(&self, field: &[u8], name: &str, expected: &str) -> Result<u64, String> {
+    /// Parses a number of `unit`s, including spreadsheet forms such as `1,200`, `200.0` or `2E+02`, and rounds up to
+    /// whole bytes or seconds. Only a number in another unit than those may have a fraction.
+    fn amount(&self, field: &[u8], unit: Option<f64>, name: &str, expected: &str) -> Result<u64, String> {
         let text = without_blanks(field);
-        if let Ok(number) = text.parse() {
+        let unit = unit.filter(|unit| *unit != 1.0);
+        if unit.is_none()
+            && let Ok(number) = text.parse()
+        {
             return Ok(number);
         }
         let is_grouped = |by: char| {
@@ -447,6 +487,15 @@ impl Cells {
             let rest: Vec<&str> = groups.collect();
             first && !rest.is_empty() && rest.iter().all(|group| group.len() == 3)
         };
+        // `1,500` KiB may be 1.5 KiB, unless the file separates its fields with commas.
+        let is_unclear =
+            (self.separator != b',' && is_grouped(',')) || (self.separator == b';' && is_grouped('.'));
+        if is_unclear && unit.is_some_and(|unit| unit > 1.0) {
+            return Err(format!(
+                "{name} {:?} can be read in two ways. Export it in bytes or seconds",
+                super::clip(&text)
+            ));
+        }
         let text = match () {
             () if is_grouped(',') => text.replace(',', ""),
             () if is_grouped('.') && self.separator == b';' => text.replace('.', ""),
@@ -456,7 +505,15 @@ impl Cells {
         let number = text
             .parse::<f64>()
             .ok()
-            .filter(|number| number.fract() == 0.0 && (0.0..9e15).contains(number));
+            .filter(|number| *number >= 0.0 && (unit.is_some() || number.fract() == 0.0))
+            .map(|number| match unit {
+                // A thousandth has no exact float, but a thousand has.
+                Some(unit) if unit < 1.0 => number / unit.recip().round(),
+                Some(unit) => number * unit,
+                None => number,
+            })
+            .map(f64::ceil)
+            .filter(|number| *number < 9e15);
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,

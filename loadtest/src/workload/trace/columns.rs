@@ -10,7 +10,7 @@
 
 use service::nearest;
 
-use super::date::DAY_SECONDS;
+use super::units::{Quantity, Unit};
 
 /// The meaning of a trace column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub(super) enum Column {
     /// The size of key and value together.
     Size,
     ValueSize,
+    /// The length of the real key, for which the trace may have a shorter stand-in.
+    KeySize,
     Op,
     Ttl,
     /// The number of identical requests that the row stands for.
@@ -29,7 +31,7 @@ pub(super) enum Column {
 }
 
 impl Column {
-    pub(super) const COUNT: usize = 8;
+    pub(super) const COUNT: usize = 9;
 
     const fn name(self) -> &'static str {
         match self {
@@ -38,9 +40,18 @@ impl Column {
             Self::Key => "key",
             Self::Size => "size",
             Self::ValueSize => "value size",
+            Self::KeySize => "key size",
             Self::Op => "command",
             Self::Ttl => "TTL",
             Self::Times => "repeat count",
+        }
+    }
+
+    const fn quantity(self) -> Option<Quantity> {
+        match self {
+            Self::Time | Self::Ttl => Some(Quantity::Seconds),
+            Self::Size | Self::ValueSize | Self::KeySize => Some(Quantity::Bytes),
+            Self::Date | Self::Key | Self::Op | Self::Times => None,
         }
     }
 }
@@ -73,7 +84,7 @@ const NAMES: [(&str, Option<Column>); 42] = [
     ("exptime", Some(Column::Ttl)),
     ("time_to_live", Some(Column::Ttl)),
     ("op_count", Some(Column::Times)),
-    ("key_size", None),
+    ("key_size", Some(Column::KeySize)),
     ("next_vtime", None),
     ("next_access_vtime", None),
     ("cache_hits", None),
@@ -126,7 +137,7 @@ const OURS: &str = "time_s,key,size[,op,ttl]";
 const TWITTER: [Option<Column>; 7] = [
     Some(Column::Time),
     Some(Column::Key),
-    None,
+    Some(Column::KeySize),
     Some(Column::ValueSize),
     None,
     Some(Column::Op),
@@ -142,11 +153,13 @@ pub(super) struct Columns {
     pub(super) count: usize,
     /// The time column's name as written in the header, for error messages.
     pub(super) time_name: String,
-    /// Seconds per unit of the time column, if its name says that.
-    pub(super) time_unit: Option<f64>,
+    /// Whether the TTL is memcached's `exptime`, which is a Unix time above 30 days.
+    pub(super) has_exptime: bool,
     /// Whether this is our own format, where a TTL of 0 on a get means that its fill never expires.
     pub(super) is_ours: bool,
     by_position: Vec<Option<Column>>,
+    /// The unit of each [`Column`].
+    units: [Unit; Column::COUNT],
     /// The names as written in the header, if there is one.
     written: Vec<String>,
 }
@@ -158,30 +171,25 @@ fn plain(name: &str) -> String {
     name.to_lowercase().replace([' ', '-', '.'], "_")
 }
 
+/// The entry of [`NAMES`] for a normalized name.
+fn listed(name: &str) -> Option<Option<Column>> {
+    let (_, column) = NAMES.iter().find(|(known, _)| *known == name)?;
+    Some(*column)
+}
+
+/// The meaning of a name of [`NAMES`] with a unit behind it, such as `ttl_ms`.
+fn with_unit(name: &str) -> Option<Column> {
+    let (stem, unit) = name.rsplit_once('_')?;
+    let column = listed(stem)??;
+    column.quantity()?.unit_called(unit).map(|_| column)
+}
+
 /// The position of the first name of `list` that the heading has, then that of the second, and so on.
 fn positions_of<'a>(list: &'a str, names: &'a [String]) -> impl Iterator<Item = usize> + 'a {
     let has_letters =
         |name: &str, letters: &str| name.chars().filter(|letter| *letter != '_').eq(letters.chars());
     list.split_whitespace()
         .filter_map(move |letters| names.iter().position(|name| has_letters(name, letters)))
-}
-
-/// The seconds per unit that the name of a time column states, as `time_ms` and `Time (days)` do.
-fn time_unit(written: &str) -> Option<f64> {
-    let name = written.to_lowercase();
-    let last_word = name
-        .split(|letter: char| !letter.is_alphabetic())
-        .rfind(|word| !word.is_empty())?;
-    let stems = ["timestamp", "time", "epoch", "ts"];
-    let unit = stems.into_iter().find_map(|stem| last_word.strip_prefix(stem));
-    match unit.unwrap_or(last_word) {
-        "days" => Some(DAY_SECONDS),
-        "s" | "sec" | "secs" | "seconds" => Some(1.0),
-        "ms" | "millis" | "milliseconds" => Some(1e-3),
-        "us" | "µs" | "micros" | "microseconds" => Some(1e-6),
-        "ns" | "nanos" | "nanoseconds" => Some(1e-9),
-        _ => None,
-    }
 }
 
 /// Whether `short` is `long` with one letter removed. Names under three letters are excluded, because they
@@ -197,6 +205,14 @@ impl Columns {
     /// Detects Twitter's headerless format from the first row: seven fields, with a number in the first and
     /// an operation in the last but one. Commas in the key make more fields.
     pub(super) fn without_heading(fields: &[&str]) -> Option<Self> {
+        let mut fields = fields;
+        while fields.len() > TWITTER.len()
+            && let [others @ .., last] = fields
+            && last.trim().is_empty()
+            && super::operation(others[others.len() - 1].trim().as_bytes()).is_none()
+        {
+            fields = others;
+        }
         let is_request = fields.len() >= TWITTER.len()
             && fields[0].trim().parse::<f64>().is_ok()
             && super::operation(fields[fields.len() - 2].trim().as_bytes()).is_some();
@@ -209,14 +225,14 @@ impl Columns {
     }
 
     fn by_number(columns: &[Option<Column>]) -> Self {
-        Self {
+        let mut columns = Self {
             count: columns.len(),
             time_name: "the time".to_owned(),
-            time_unit: Some(1.0),
-            is_ours: false,
             by_position: columns.to_vec(),
-            written: Vec::new(),
-        }
+            ..Self::default()
+        };
+        columns.set_time_unit(Unit::Of(1.0));
+        columns
     }
 
     pub(super) fn from_heading(fields: &[&str]) -> Result<Self, String> {
@@ -228,12 +244,6 @@ impl Columns {
         let names = &names[..count];
         // In Meta's traces, `size` covers only the value, because `key_size` is a separate column.
         let value_only = names.iter().any(|name| name == "key_size");
-        let listed = |name: &str| {
-            NAMES
-                .iter()
-                .find(|(known, _)| *known == name)
-                .map(|(_, column)| *column)
-        };
         let mut columns = Self {
             count,
             is_ours: names.iter().any(|name| name == "time_s"),
@@ -266,41 +276,98 @@ impl Columns {
                 columns.by_position[position] = Some(column);
             }
         }
-        if let Some(position) = columns.position(Column::Time) {
-            columns.time_name = super::clip(&columns.written[position]);
-            columns.time_unit = time_unit(&columns.time_name);
+        for (position, name) in names.iter().enumerate() {
+            if let Some(column) = with_unit(name)
+                && columns.at(position).is_none()
+                && columns.lacks(column)
+            {
+                columns.by_position[position] = Some(column);
+            }
         }
-        let maybe_commands = columns.maybe_commands();
-        // Ignore an unknown column, unless it looks like a misspelling of a missing one.
-        for (position, (name, written)) in names.iter().zip(fields).enumerate().take(EXAMINED_MAX) {
-            let is_known = listed(name).is_some()
-                || columns.at(position).is_some()
-                || maybe_commands.contains(&position);
+        // A size of key and value has the key's bytes already.
+        if let Some(position) = columns.position(Column::KeySize)
+            && !columns.has(Column::ValueSize)
+        {
+            columns.by_position[position] = None;
+        }
+        for (column, written) in columns.by_position.iter().zip(fields) {
+            if let Some(column) = column
+                && let Some(quantity) = column.quantity()
+            {
+                columns.units[*column as usize] = quantity.unit_in(written);
+            }
+        }
+        if let Some(position) = columns.position(Column::Time) {
+            columns.time_name = columns.name_at(position);
+        }
+        columns.has_exptime = columns
+            .position(Column::Ttl)
+            .is_some_and(|position| names[position].starts_with("exptime"));
+        let (missing, name) = match () {
+            () if !columns.has(Column::Key) => (Column::Key, "key"),
+            () if columns.lacks(Column::Size) => (Column::Size, "size"),
+            // Meta's first format has no timestamps, so it needs no time column.
+            () if !columns.has(Column::Time) && !columns.has(Column::Times) => (Column::Time, "time_s"),
+            () => return Ok(columns),
+        };
+        Err(match columns.resembling(missing) {
+            Some((written, near)) => {
+                format!("unknown column {written:?}; did you mean `{near}`? Expected a heading like {OURS}")
+            }
+            None => format!("column {name} is missing; expected a heading like {OURS}"),
+        })
+    }
+
+    /// The first unknown column that looks like a misspelling of `wanted`, and the name that it resembles.
+    fn resembling(&self, wanted: Column) -> Option<(String, &'static str)> {
+        let is_wanted =
+            |column: Column| column == wanted || (wanted, column) == (Column::Size, Column::ValueSize);
+        let known = NAMES
+            .iter()
+            .filter(|(_, column)| column.is_some_and(is_wanted))
+            .map(|(name, _)| *name);
+        let maybe_commands = self.maybe_commands();
+        for (position, written) in self.written.iter().enumerate().take(EXAMINED_MAX) {
+            let name = plain(written);
+            let is_known =
+                listed(&name).is_some() || self.at(position).is_some() || maybe_commands.contains(&position);
             if name.is_empty() || name.len() > NAME_LEN_MAX || is_known {
                 continue;
             }
-            let missing = NAMES
-                .iter()
-                .filter(|(_, column)| column.is_some_and(|column| columns.lacks(column)))
-                .map(|(name, _)| *name);
-            let is_near = |known: &&str| lacks_a_letter(name, known) || lacks_a_letter(known, name);
-            if let Some(near) = missing.clone().find(is_near).or_else(|| nearest(name, missing)) {
-                return Err(format!(
-                    "unknown column {:?}; did you mean `{near}`? Expected a heading like {OURS}",
-                    super::clip(written)
-                ));
+            let is_near = |known: &&str| lacks_a_letter(&name, known) || lacks_a_letter(known, &name);
+            if let Some(near) = known
+                .clone()
+                .find(is_near)
+                .or_else(|| nearest(&name, known.clone()))
+            {
+                return Some((self.name_at(position), near));
             }
         }
-        let missing = match () {
-            () if !columns.has(Column::Key) => "key",
-            () if columns.lacks(Column::Size) => "size",
-            // Meta's first format has no timestamps, so it needs no time column.
-            () if !columns.has(Column::Time) && !columns.has(Column::Times) => "time_s",
-            () => return Ok(columns),
-        };
-        Err(format!(
-            "column {missing} is missing; expected a heading like {OURS}"
-        ))
+        None
+    }
+
+    /// The seconds or bytes of one unit of a column, if its name states them. Fails if it states an unknown unit.
+    pub(super) fn unit(&self, column: Column) -> Result<Option<f64>, String> {
+        match (
+            self.units[column as usize],
+            self.position(column).zip(column.quantity()),
+        ) {
+            (Unit::Of(size), _) => Ok(Some(size)),
+            (Unit::Unknown, Some((position, quantity))) => Err(format!(
+                "column {:?} has an unknown unit; expected {} in its brackets",
+                self.name_at(position),
+                quantity.examples()
+            )),
+            (Unit::Unstated | Unit::Unknown, _) => Ok(None),
+        }
+    }
+
+    pub(super) fn time_unit(&self) -> Unit {
+        self.units[Column::Time as usize]
+    }
+
+    pub(super) fn set_time_unit(&mut self, unit: Unit) {
+        self.units[Column::Time as usize] = unit;
     }
 
     pub(super) fn at(&self, position: usize) -> Option<Column> {
@@ -365,6 +432,13 @@ impl Columns {
         }
         if !self.has(Column::Op) {
             text += " No column has commands, so each row is a get.";
+        }
+        for column in [Column::Op, Column::Ttl] {
+            if !self.has(column)
+                && let Some((written, near)) = self.resembling(column)
+            {
+                text += &format!(" If {written:?} is the {}, call it `{near}`.", column.name());
+            }
         }
         Some(text)
     }

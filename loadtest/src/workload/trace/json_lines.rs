@@ -15,6 +15,8 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 const SAMPLE_BYTES: u64 = 1 << 20;
 /// Fields with further names are ignored.
 const NAMES_MAX: usize = 256;
+/// Fields with longer names are ignored, because each line is searched for every name.
+const NAME_BYTES_MAX: usize = 256;
 
 /// Whether a text begins with an object, or with a list of them. A key such as `{user}:7` is neither.
 pub(super) fn is_json(start: &[u8]) -> bool {
@@ -86,7 +88,7 @@ impl<R: BufRead> Lines<R> {
             return Ok(None);
         };
         for name in object.keys() {
-            if self.names.len() < NAMES_MAX && !self.names.contains(name) {
+            if self.names.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX && !self.names.contains(name) {
                 self.names.push(name.clone());
             }
         }

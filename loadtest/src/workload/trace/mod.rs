@@ -15,6 +15,7 @@ mod pipe;
 mod requests;
 mod rounds;
 mod table;
+mod units;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

@@ -163,8 +163,28 @@ fn what_is_wrong_is_said_with_its_line() {
             "t.csv:1: unknown column \"tiem\"; did you mean `time",
         ),
         (
-            "time_s,key,size,tl\n0,a,1,5\n",
-            "t.csv:1: unknown column \"tl\"; did you mean `ttl`?",
+            "time_s,key,size (pages)\n0,a,1\n",
+            "t.csv:2: column \"size (pages)\" has an unknown unit",
+        ),
+        (
+            "time_s,key,size (1000 B)\n0,a,1\n",
+            "t.csv:2: column \"size (1000 B)\" has an unknown unit",
+        ),
+        (
+            "time [ticks],key,size\n0,a,1\n",
+            "t.csv:2: column \"time [ticks]\" has an unknown unit",
+        ),
+        (
+            "time_s,key,size,TTL (KiB)\n0,a,1,5\n",
+            "t.csv:2: column \"TTL (KiB)\" has an unknown unit",
+        ),
+        (
+            "time_s;key;size (KiB)\n0;a;1,500\n",
+            "t.csv:2: size \"1,500\" can be read in two ways",
+        ),
+        (
+            "time_s,key,size,exptime\n0,a,1,1796029320\n",
+            "t.csv:2: exptime 1796029320 is a Unix time",
         ),
         ("time_s,key\n0,a\n", "t.csv:1: column size is missing"),
         ("time_s,key,size,key\n", "t.csv:1: two columns say the key"),
@@ -315,17 +335,17 @@ fn everybodys_columns_are_understood() {
             "Meta, June 2022",
             "key,op,size,op_count,key_size\n9001,GET,159,2,28\n9002,SET,10,1,30\n",
             vec![
-                row(0, 0, 159, Op::Get, None),
-                row(0, 0, 159, Op::Get, None),
-                row(0, 1, 10, Op::Set, None),
+                row(0, 0, 183, Op::Get, None),
+                row(0, 0, 183, Op::Get, None),
+                row(0, 1, 36, Op::Set, None),
             ],
         ),
         (
             "Meta, January 2024",
             "op_time,key,key_size,op,op_count,size,cache_hits,ttl,usecase,sub_usecase\n604038471,9001,28,GET,1,159,1,0,7,8\n604038472,9001,28,SET,1,160,0,7200,7,8\n",
             vec![
-                row(0, 0, 159, Op::Get, Some(7200)),
-                row(1000, 0, 160, Op::Set, Some(7200)),
+                row(0, 0, 183, Op::Get, Some(7200)),
+                row(1000, 0, 184, Op::Set, Some(7200)),
             ],
         ),
     ] {
@@ -347,7 +367,7 @@ fn everybodys_columns_are_understood() {
 
 #[test]
 fn a_get_that_missed_has_the_size_of_its_key() {
-    let text = "key,op,size,op_count,key_size\na,GET,0,1,4\na,SET,70,1,4\nb,GET,0,1,4\na,SET,90,1,4\na,GET,0,1,4\nc,SET,0,1,4\n";
+    let text = "key,op,size,op_count,key_size\na,GET,0,1,1\na,SET,70,1,1\nb,GET,0,1,1\na,SET,90,1,1\na,GET,0,1,1\nc,SET,0,1,1\n";
     let sizes: Vec<u32> = parse(text)
         .unwrap()
         .rows
@@ -646,4 +666,98 @@ fn a_json_field_counts_also_if_only_a_late_line_has_it() {
     let set = get.replace("\"get\"", "\"set\", \"ttl\": 60");
     let trace = parse(&(get.repeat(2_000) + &set)).unwrap();
     assert_eq!(trace.rows.last(), Some(&row(0, 0, 8, Op::Set, Some(60))));
+}
+
+#[test]
+fn the_units_of_a_heading_are_converted() {
+    for (heading, first_time, cells) in [
+        ("time,Value size (KiB),ttl", "0", "60,1.5,120"),
+        ("time,value_size [kB],TTL (ms)", "0", "60,1.5,119001"),
+        ("Time (min),value_size (in bytes),TTL (minutes)", "0", "1,1536,2"),
+        (
+            "time (ms since epoch),Size (KiB),ttl (s)",
+            "0",
+            "60000,1.5009,120",
+        ),
+        ("time_min,value_size_kib,ttl_ms", "0", "1,1.5,120000"),
+        ("Time (UTC),value_size,ttl", "0", "60,1536,120"),
+        (
+            "Time (Europe/Berlin),value_size,ttl",
+            "2026-11-30 09:00",
+            "2026-11-30 09:01,1536,120",
+        ),
+        (
+            "time,value_size,exptime",
+            "1796029200",
+            "1796029260,1536,1796029380",
+        ),
+        ("time,value_size,exptime", "1796029200", "1796029260,1536,120"),
+        (
+            "time,value_size,exptime (ms)",
+            "2026-11-30 09:00",
+            "2026-11-30 09:01,1536,1796029380000",
+        ),
+    ] {
+        let (trace, _) = described(&format!(
+            "key,op,{heading}\na,set,{first_time},1,0\na,set,{cells}\n"
+        ));
+        assert_eq!(trace.rows[0].ttl_seconds, Some(0), "{heading}");
+        assert_eq!(
+            trace.rows[1],
+            row(60_000, 0, 1_536, Op::Set, Some(120)),
+            "{heading}"
+        );
+    }
+}
+
+#[test]
+fn only_an_exptime_is_a_unix_time_and_a_past_one_is_not_never() {
+    for (name, number, ttl) in [("ttl", 8_000_000, 8_000_000), ("exptime", 1_796_029_100, 1)] {
+        let (trace, _) = described(&format!("time,key,size,op,{name}\n1796029200,a,9,set,{number}\n"));
+        assert_eq!(trace.rows[0].ttl_seconds, Some(ttl), "{name}");
+    }
+}
+
+#[test]
+fn an_item_has_the_stated_size_of_its_key() {
+    for text in [
+        "0,17,60,40,1,get,0\n",
+        "key,op,size,op_count,key_size\n17,GET,40,1,60\n",
+        "time,key,key_size,value_size\n0,17,60,40\n",
+        "time,key,key_size,bytes\n0,17,60,100\n",
+    ] {
+        assert_eq!(parse(text).unwrap().keys.footprint_bytes(), 100, "{text}");
+    }
+}
+
+#[test]
+fn empty_last_cells_change_nothing() {
+    for (heading, rows) in [
+        ("time,key,size,cmd\n", "0,a,9,set\n1,a,9,delete\n"),
+        ("", "0,a,1,8,1,set,0\n1,a,1,8,1,delete,0\n"),
+    ] {
+        let expected = parse(&format!("{heading}{rows}")).unwrap().rows;
+        for (of_heading, of_rows) in [(",\n", ",\n"), ("\n", ",\n"), (",\n", "\n"), (",\n", ", ,\n")] {
+            let text = heading.replace('\n', of_heading) + &rows.replace('\n', of_rows);
+            assert_eq!(described(&text).0.rows, expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_column_that_resembles_an_optional_one_gets_a_hint() {
+    for name in ["duration", "shop_id", "topic", "title", "expiration", "tl"] {
+        let (trace, description) = described(&format!("time,key,size,cmd,{name}\n0,a,9,set,12\n"));
+        assert_eq!(trace.rows, [row(0, 0, 8, Op::Set, None)], "{name}");
+        assert!(!description.contains("`operation`"), "{description}");
+        assert!(name != "tl" || description.contains("`ttl`"), "{description}");
+    }
+}
+
+#[test]
+fn a_json_field_with_a_very_long_name_is_not_kept() {
+    let name = "x".repeat(100_000);
+    let (trace, description) = described(&format!(r#"{{"{name}": 1, "time": 0, "key": "a", "size": 9}}"#));
+    assert_eq!(trace.rows.len(), 1);
+    assert!(!description.contains("xxx"), "{description}");
 }
