@@ -26,8 +26,8 @@
 //!
 //! **Example: `run builtin:resize`.** The program first simulates all requests, with the same store code as `cache-node`.
 //! Then it starts real servers, sends the same requests at their intended times, and adds a server through the router's
-//! admin address. Each miss gets a reason. The report shows measurement and simulation side by side. `runner/what_if.rs`
-//! simulates the run again without its changes, and with each remedy.
+//! admin address. Each miss gets a reason. The report shows measurement and simulation side by side. `runner/pricing.rs`
+//! simulates the run again with fewer of its changes, and `runner/what_if.rs` with each remedy.
 //!
 //! **Example: `resize --from 5 --to 3`.** `command/resize/` writes a scenario, and runs it cold and warm. The two servers
 //! stop when the router reports that their items have migrated. `cluster/options.rs` gives the real cluster and the

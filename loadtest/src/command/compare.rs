@@ -230,10 +230,10 @@ mod tests {
             card.contains("router migrate") && !card.contains("--copies"),
             "{card}"
         );
+        let advice = verdict(&replaced);
         assert!(
-            verdict(&replaced).starts_with("Keep “cluster.copies=1”"),
-            "{}",
-            verdict(&replaced)
+            advice.starts_with("Choose “cluster.copies=2”") && advice.contains("without a second replica"),
+            "{advice}"
         );
         let stopped = simulated(r#"{ at = "after", do = "stop_node" }"#, &settings);
         assert!(
@@ -241,6 +241,21 @@ mod tests {
             "{}",
             verdict(&stopped)
         );
+    }
+
+    #[test]
+    fn the_advice_chooses_the_run_that_the_verdict_calls_better() {
+        let settings = ["cluster.copies=1", "cluster.copies=2"];
+        for action in ["remove_node", "replace_node"] {
+            let groups = simulated(&format!(r#"{{ at = "after", do = "{action}" }}"#), &settings);
+            let sentence = Comparison::of(&groups).sentence;
+            assert!(sentence.contains("cluster.copies=2 is better"), "{sentence}");
+            let advice = verdict(&groups);
+            assert!(
+                advice.starts_with("Choose “cluster.copies=2”") && !advice.contains("more memory"),
+                "{advice}"
+            );
+        }
     }
 
     #[test]

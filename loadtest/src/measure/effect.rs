@@ -59,6 +59,25 @@ impl Stretch {
             ..*self
         }
     }
+
+    /// These gets of a run without changes, with the misses that changes cause in the same gets of `other`.
+    #[must_use]
+    pub(crate) fn with_changes_of(&self, other: &[Self]) -> Self {
+        let gets = self.first_get..self.first_get + self.gets;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a part of a count"
+        )]
+        let misses = (sum(other, &gets, |one| one.of_changes).round() as u64).min(self.hits);
+        let reads_database = other.iter().any(|one| one.backend_reads > 0);
+        Self {
+            hits: self.hits - misses,
+            backend_reads: self.backend_reads + if reads_database { misses } else { 0 },
+            of_changes: misses,
+            ..*self
+        }
+    }
 }
 
 /// The same gets if none had failed. A failed get hits as often as the answered gets of its time.
@@ -310,7 +329,7 @@ impl<'a> Pair<'a> {
         } else {
             self.spared(&(start..end))
         };
-        after.extra_reads = Some((lost - spared).max(0.0));
+        after.extra_reads = Some(lost - spared);
         after.extra_reads_within = match most {
             _ if lasting_loss > 0.0 || (loses && after.recovery == Recovery::Never) => Recovery::Never,
             Some(&(_, until, seconds)) => Recovery::After {
@@ -325,6 +344,29 @@ impl<'a> Pair<'a> {
             passing,
             lasting: if is_lasting { self.hit_rates(&last) } else { None },
         });
+    }
+
+    /// Adds to an event's cost in `after` what it costs from the get `from` on, where the next change begins. Neither run
+    /// of this pair has that change.
+    pub(crate) fn add_rest(&self, from: u64, can_last: Lasting, after: &mut After) {
+        let (start, end) = self.common(&(from..u64::MAX));
+        let lost = if start < end {
+            self.clearly_lost(&(start..end))
+        } else {
+            0.0
+        };
+        let Some(effect) = after.effect.as_mut().filter(|_| lost != 0.0) else {
+            return;
+        };
+        effect.lost += lost;
+        effect.spared += self.spared(&(start..end));
+        if can_last == Lasting::Nothing {
+            effect.passing = effect.passing.max(effect.lost);
+        }
+        after.extra_reads = Some(effect.lost - effect.spared);
+        if effect.lost > 0.0 && lost > (1.0 - MOST) * effect.lost {
+            after.extra_reads_within = Recovery::Never;
+        }
     }
 }
 
@@ -401,7 +443,7 @@ mod tests {
                 (f64::from(lost), f64::from(passing), lasting.map(f64::from)),
                 "{what}"
             );
-            assert_eq!(after.extra_reads, Some(effect.lost.max(0.0)), "{what}");
+            assert_eq!(after.extra_reads, Some(effect.lost), "{what}");
         }
     }
 
@@ -447,7 +489,7 @@ mod tests {
         let effect = after.effect.unwrap();
         assert_eq!(
             (effect.lost, effect.lasting, after.extra_reads),
-            (1_200.0, None, Some(0.0))
+            (1_200.0, None, Some(-300.0))
         );
     }
 }

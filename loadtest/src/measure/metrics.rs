@@ -242,6 +242,17 @@ fn micros(value: u64) -> Option<f64> {
     (value > 0).then_some(value as f64 / 1e6)
 }
 
+/// A hit rate that did not fall needed no time to come back.
+fn recovery(event: &EventSummary) -> Recovery {
+    match event.recovery() {
+        Recovery::After { .. } if !event.after.fell && event.after.extra_reads.is_some() => Recovery::After {
+            seconds: 0.0,
+            gets: 0,
+        },
+        recovery => recovery,
+    }
+}
+
 use Better::{Higher, Lower};
 use Unit::{Count, Factor, Flag, Seconds, Share};
 
@@ -267,9 +278,8 @@ pub(crate) static METRICS: &[Metric] = &[
     .scales(Scaling::OfWindow)
     .of_change()
     .better(Higher),
-    metric("extra_reads", "Extra database reads", Count, "Database reads until the next change, minus those of the same requests without any change. Reports show a saving as a negative number, and thresholds take it as 0. On a running cluster that evicts items, this is an estimate", |v| {
-        let after = v.event?.after;
-        after.extra_reads.or(after.excess_misses).map(f64::round)
+    metric("extra_reads", "Extra database reads", Count, "Database reads that the change adds to the same requests with all earlier changes, until the end of the run. A saving is a negative number. On a running cluster that evicts items, this is an estimate", |v| {
+        v.event?.extra_reads()
     })
     .of_change()
     .better(Lower),
@@ -284,11 +294,7 @@ pub(crate) static METRICS: &[Metric] = &[
     .scales(Scaling::OfChance)
     .of_change(),
     metric("extra_reads.seconds", "Time in which 90 % of the extra reads came", Seconds, "Time from the event until nine of ten extra database reads had come", |v| {
-        match v.event?.after.extra_reads_within {
-                Recovery::After { seconds, .. } => Some(seconds),
-                Recovery::Never => Some(f64::INFINITY),
-                Recovery::Unknown => None,
-            }
+        v.event?.after.extra_reads_within.seconds()
     })
     .of_change()
     .better(Lower),
@@ -297,19 +303,11 @@ pub(crate) static METRICS: &[Metric] = &[
         "Time until the hit rate was back",
         Seconds,
         "Time from the event until misses stay within 10 % of those of the same requests without any change. A running cluster compares with the misses before the event. If the next event or the end comes first, thresholds take it as `never`, which is infinite",
-        |v| match v.event?.after.recovery {
-            Recovery::After { seconds, .. } => Some(seconds),
-            Recovery::Never => Some(f64::INFINITY),
-            Recovery::Unknown => None,
-        },
+        |v| recovery(v.event?).seconds(),
     )
     .of_change()
     .better(Lower),
-    metric("recovery.gets", "Reads until the hit rate was back", Count, "Reads from the event until the hit rate was back", |v| match v.event?.after.recovery {
-        Recovery::After { gets, .. } => count(gets),
-        Recovery::Never => Some(f64::INFINITY),
-        Recovery::Unknown => None,
-    })
+    metric("recovery.gets", "Reads until the hit rate was back", Count, "Reads from the event until the hit rate was back", |v| recovery(v.event?).gets())
     .of_change()
     .better(Lower),
     metric("level", "Hit rate at the end", Share, "Hit rate of the last third until the next event or the end of the run, if it is steady", |v| v.event?.after.level)

@@ -361,6 +361,25 @@ impl EventSummary {
             .map_or(extra, |effect| extra.max(effect.lost).max(effect.passing))
     }
 
+    /// The database reads that the event caused, as a whole number. Negative if it saved some.
+    pub(crate) fn extra_reads(&self) -> Option<f64> {
+        let after = self.after;
+        // Results of earlier releases have a saving only in `effect`.
+        let exact = after.effect.map(|effect| effect.lost - effect.spared);
+        let reads = exact.or(after.extra_reads).or(after.excess_misses)?;
+        // Adding zero turns -0 into 0.
+        Some(reads.round() + 0.0)
+    }
+
+    /// When the hit rate was back: its misses stay within [`BACK`](crate::workload::long_run::BACK) of the usual ones. It
+    /// is not back while the run without the changes still hits more.
+    pub(crate) fn recovery(&self) -> Recovery {
+        match self.after.effect.and_then(|effect| effect.lasting) {
+            Some([with, without]) if with < without => Recovery::Never,
+            Some(_) | None => self.after.recovery,
+        }
+    }
+
     /// Whether the event acts on the servers or their items, rather than on the load or the database.
     pub(crate) fn is_change(&self) -> bool {
         is_change(&self.action)
@@ -377,7 +396,7 @@ pub(crate) fn is_change(action: &str) -> bool {
     !matches!(action, "load" | "backend" | "mark" | "down")
 }
 
-/// An event's effect on hits until the next event, compared with the same requests in a run without changes.
+/// An event's effect on hits, compared with the same requests in a run with only the earlier changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Effect {
@@ -410,7 +429,7 @@ pub(crate) struct After {
     pub excess_misses: Option<f64>,
     /// Whether the hit rate fell by more than random noise.
     pub fell: bool,
-    /// The number of database reads that the event caused.
+    /// The number of database reads that the event caused. Negative if it saved some.
     ///
     /// It follows from `effect`, if that is known. Otherwise it is the misses on servers that were
     /// new, empty or unreachable. `excess_misses` replaces that count if it is higher or if items were
@@ -421,6 +440,16 @@ pub(crate) struct After {
     /// The final hit rate, if it has stabilized.
     pub level: Option<f64>,
     pub effect: Option<Effect>,
+}
+
+impl After {
+    /// Takes the lost hits and the extra reads of `other`, and keeps its own hit rates.
+    pub(crate) fn take_cost_of(&mut self, other: &Self) {
+        let lasting = self.effect.and_then(|effect| effect.lasting);
+        self.effect = other.effect.map(|effect| Effect { lasting, ..effect });
+        self.extra_reads = other.extra_reads;
+        self.extra_reads_within = other.extra_reads_within;
+    }
 }
 
 /// When the miss rate returned to its level before the event.
@@ -435,6 +464,26 @@ pub(crate) enum Recovery {
     Never,
     /// The hit rate recovered. The fields count from the event to the end of the first recovered window.
     After { seconds: f64, gets: u64 },
+}
+
+impl Recovery {
+    /// The time until the recovery, which is infinite if it never came.
+    pub(crate) const fn seconds(self) -> Option<f64> {
+        match self {
+            Self::After { seconds, .. } => Some(seconds),
+            Self::Never => Some(f64::INFINITY),
+            Self::Unknown => None,
+        }
+    }
+
+    /// The same as a number of gets.
+    pub(crate) const fn gets(self) -> Option<f64> {
+        match self {
+            Self::After { gets, .. } => Some(gets as f64),
+            Self::Never => Some(f64::INFINITY),
+            Self::Unknown => None,
+        }
+    }
 }
 
 /// The measurements for one second of the run, or for one window of gets.

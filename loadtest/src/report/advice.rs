@@ -281,7 +281,7 @@ fn how_long(outcome: &RunResult) -> String {
     if costly.iter().all(|event| event.action == "expire") {
         return "while the keys expire".to_owned();
     }
-    let with_gets = |event: &&EventSummary| match change::recovery(event) {
+    let with_gets = |event: &&EventSummary| match event.recovery() {
         back @ Recovery::After { gets, .. } if event.after.fell || event.after.effect.is_none() => {
             Some((gets, back))
         }

@@ -260,7 +260,7 @@ fn course_of_hit_rate(outcome: &RunResult, seen: Seen) -> String {
             percent(Some(without))
         );
     }
-    match (fall, long(outcome, change::recovery(event))) {
+    match (fall, long(outcome, event.recovery())) {
         (None, _) => start,
         (Some(_), Some(long)) => format!("{start} It was back after {long}."),
         (Some(_), None) => match change::observed(outcome, event) {

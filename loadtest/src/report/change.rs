@@ -127,17 +127,9 @@ pub(super) fn costliest(outcome: &RunResult) -> Option<&EventSummary> {
         .max_by(|a, b| a.cost().total_cmp(&b.cost()))
 }
 
-/// The extra database reads from an event until the next one, as a whole number. Negative if reads were saved.
+/// The extra database reads of an event, or 0 if they are not known.
 pub(super) fn extra_reads(event: &EventSummary) -> f64 {
-    let after = event.after;
-    let exact = after.effect.map(|effect| effect.lost - effect.spared);
-    // Adding zero turns -0 into 0.
-    exact
-        .or(after.extra_reads)
-        .or(after.excess_misses)
-        .unwrap_or(0.0)
-        .round()
-        + 0.0
+    event.extra_reads().unwrap_or(0.0)
 }
 
 pub(super) fn all_extra_reads(outcome: &RunResult) -> f64 {
@@ -201,15 +193,6 @@ pub(super) fn wave(outcome: &RunResult) -> f64 {
 /// The hit rate to which an event's recovery refers.
 pub(super) fn baseline(event: &EventSummary) -> Option<f64> {
     event.after.earlier_baseline.or(event.baseline)
-}
-
-/// When the hit rate was back: its misses stay within [`BACK`](crate::workload::long_run::BACK) of the usual ones. It is
-/// not back while the run without the changes still hits more.
-pub(super) fn recovery(event: &EventSummary) -> Recovery {
-    match event.after.effect.and_then(|effect| effect.lasting) {
-        Some([with, without]) if with < without => Recovery::Never,
-        Some(_) | None => event.after.recovery,
-    }
 }
 
 /// Of the changes that made the hit rate fall, the one with the lowest hit rate.

@@ -19,6 +19,7 @@ use crate::measure::result::RunResult;
 
 use crate::measure::metrics::{Better, Metric, Unit, find};
 use crate::measure::outcome::ThresholdEnd;
+use crate::program;
 use crate::quantity;
 use crate::text::lower_first as lower;
 
@@ -189,9 +190,10 @@ pub(super) fn noise(groups: &[Runs]) -> String {
     }
     if groups.iter().any(|group| group.runs.len() == 1) {
         notes.push(format!(
-            "For a single run, the noise is taken as {} point of a percentage, or {} % of any other figure. Latency is judged only in repeated runs. To measure the noise, use `--repeat 3`.",
+            "For a single run, the noise is taken as {} point of a percentage, or {} % of any other figure. Latency is judged only in repeated runs. To measure the noise, use `{} run --repeat 3`.",
             three_digits(SHARE_NOISE * 100.0),
-            three_digits(NOISE * 100.0)
+            three_digits(NOISE * 100.0),
+            program::name()
         ));
     }
     if groups.iter().any(|group| group.runs.len() > 1) {
@@ -928,27 +930,27 @@ impl Comparison {
     fn better_one(&self, groups: &[Runs]) -> String {
         if let Some((row, best)) = self.best() {
             let copying = self.is_about_hits().then(|| Self::copying_instead(groups, &best));
-            return copying.flatten().unwrap_or_else(|| {
-                format!(
-                    "Choose {}{}",
-                    self.against_others(row, &best),
-                    self.drawback(best[0])
-                )
-            });
+            return format!(
+                "Choose {}{}{}",
+                self.against_others(row, &best),
+                self.drawback(best[0]),
+                copying.flatten().unwrap_or_default()
+            );
         }
         let mut moved = self.rows.iter().filter(|row| row.metric.name == "remapped");
         match moved.find_map(|row| Some((row, row.best(&self.all())?))) {
             Some((row, best)) if self.names.iter().all(|name| name.contains("hash=")) => format!(
                 "Choose {} The hits are the same here, because the router migrates the items that move. To see the \
-                 cost without migration, add `--set cluster.router.warm=false`.",
-                self.against_others(row, &best)
+                 cost without migration, give `{} run` the option `--set cluster.router.warm=false`.",
+                self.against_others(row, &best),
+                program::name()
             ),
             _ => "Choose freely. The hit rate, the database reads and their worst moments differ only by noise."
                 .to_owned(),
         }
     }
 
-    /// Advises the router's copying if the best groups have only won because a second copy made up for it.
+    /// Adds that migration helps about as much, if the best groups have replicas and another one has changed cold.
     fn copying_instead(groups: &[Runs], best: &[usize]) -> Option<String> {
         let is_copied = best.iter().all(|best| has_copies(&groups[*best].runs[0]));
         let winner = &groups[best[0]];
@@ -959,11 +961,9 @@ impl Comparison {
             let [own, best] = [other, winner].map(|group| change::all_extra_reads(&group.runs[0]));
             let copying = copying_for(&other.runs[0], own - best)?;
             Some(format!(
-                "Keep “{}”, and let Hearth's router migrate the items to their new server, as it does by default. The \
-                 change was cold in these runs, and “{}” made up for that with more memory. In a simulation, the \
-                 migration saves {} of the {} extra database reads.",
+                " The change was cold with “{}”. In a simulation of that run, Hearth's router saves {} of its {} extra \
+                 database reads without a second replica, by migrating the items to their new server.",
                 other.name,
-                winner.name,
                 whole((copying.before - copying.after).min(own)),
                 whole(own)
             ))

@@ -3,7 +3,7 @@
 use super::change::{self, changes};
 use super::table::{Cell, Row, Table};
 use crate::measure::metrics::{Better, METRICS, Metric, Unit, View, find};
-use crate::measure::outcome::{EventSummary, Recovery};
+use crate::measure::outcome::EventSummary;
 use crate::measure::result::RunResult;
 
 /// Estimated metrics that reports omit, because they show an exact metric instead.
@@ -27,15 +27,7 @@ pub(super) fn value(outcome: &RunResult, metric: &Metric, view: &View<'_>) -> Op
     if is_late || (outcome.counts_reads() && OF_CLOCK.contains(&metric.name)) {
         return None;
     }
-    let value = metric.value(view)?;
-    let is_recovery = metric.name.starts_with("recovery.");
-    Some(match view.event {
-        Some(event) if metric.name == "extra_reads" => change::extra_reads(event),
-        Some(event) if is_recovery && change::recovery(event) == Recovery::Never => f64::INFINITY,
-        // If the hit rate did not fall, the recovery time is 0.
-        Some(event) if is_recovery && !event.after.fell && event.after.extra_reads.is_some() => 0.0,
-        Some(_) | None => value,
-    })
+    metric.value(view)
 }
 
 /// Returns a run's figure for a phase, or for all phases if `phase` is empty.

@@ -17,7 +17,7 @@ use crate::cluster::proxy::Passage;
 use crate::drive::io_driver::nanos;
 use crate::fleet::Fleet;
 use crate::measure::label::{Label, Restart, Target};
-use crate::measure::outcome::EventSummary;
+use crate::measure::outcome::{EventSummary, is_change};
 use crate::model::jitter::client_jitter;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
 use crate::workload::popularity::Shift;
@@ -42,6 +42,12 @@ impl<W: World> Run<'_, W> {
     /// Fires one event, or several removals, replacements or stops that form one change.
     pub(super) async fn fire(&mut self, actions: &[&Action]) {
         let action = actions[0];
+        if is_change(action.name()) {
+            match self.changes_left.checked_sub(1) {
+                Some(left) => self.changes_left = left,
+                None => return,
+            }
+        }
         let (baseline, gets) = {
             let core = self.world.core();
             (core.recorder.baseline(), core.recorder.totals().gets)

@@ -12,6 +12,7 @@ mod herd;
 mod meter;
 mod observer;
 mod periods;
+mod pricing;
 mod real;
 mod recording;
 mod run;
@@ -285,6 +286,8 @@ struct Course {
     /// Whether an event has moved keys without their items.
     has_moved_cold: bool,
     herds: Vec<herd::Herd>,
+    /// How long each restart of a real server took.
+    returns: Vec<Nanos>,
 }
 
 impl Course {
@@ -294,6 +297,10 @@ impl Course {
             pools: run.pools.clone(),
             has_moved_cold: run.has_moved_cold,
             herds: run.herds.clone(),
+            returns: match W::IS_REAL {
+                true => run.world.core().returns().collect(),
+                false => Vec::new(),
+            },
         }
     }
 }
@@ -304,6 +311,16 @@ type Simulation = Result<(RunResult, Curves, Course), String>;
 /// Simulates the scenario. `returns` holds the duration of each node restart in order, and any further restarts
 /// take the usual time.
 fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> Simulation {
+    simulated_with_first(usize::MAX, scenario, prepared, returns)
+}
+
+/// The same with only the first `changes` of the events that act on the servers or their items.
+fn simulated_with_first(
+    changes: usize,
+    scenario: &Scenario,
+    prepared: &Prepared,
+    returns: Vec<Nanos>,
+) -> Simulation {
     if scenario.cluster.mode == Mode::Attach {
         return Err(format!(
             "the other items of these servers are unknown. `{} forecast` watches a running fleet",
@@ -313,6 +330,7 @@ fn simulated(scenario: &Scenario, prepared: &Prepared, returns: Vec<Nanos>) -> S
     let behaviour = Behaviour::of(scenario)?;
     let world = Simulated::new(scenario, prepared, &behaviour, returns).map_err(|error| error.to_string())?;
     let mut run = Run::new(scenario, prepared, &behaviour, world);
+    run.changes_left = changes;
     prepared.meter.iter().for_each(|meter| meter.begin());
     run.drive().now_or_never().expect("a simulation waits for nobody");
     prepared.meter.iter().for_each(|meter| meter.clear());

@@ -74,6 +74,8 @@ pub(super) struct Run<'a, W> {
     pub(super) has_moved_cold: bool,
     /// The single keys that have expired beside a sample.
     pub(super) herds: Vec<Herd>,
+    /// How many more changes the run carries out. A simulation that is to price a change leaves out the rest.
+    pub(super) changes_left: usize,
     probes: Vec<Probe>,
     /// The time and the number of issued requests at the start of the current phase.
     phase_started: (Nanos, u64),
@@ -109,6 +111,7 @@ impl<'a, W: World> Run<'a, W> {
             not_warmed: 0.0,
             pools: Vec::new(),
             herds: Vec::new(),
+            changes_left: usize::MAX,
             probes: Vec::new(),
             phase_started: (0, 0),
             phase_number: 0,

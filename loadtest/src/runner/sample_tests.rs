@@ -42,7 +42,7 @@ fn run(site: &Scenario, one_in: f64) -> RunResult {
 
 /// The margins that the manual states.
 fn agree(metric: &Metric, whole: f64, sample: f64) -> bool {
-    let most = whole.max(sample);
+    let most = whole.abs().max(sample.abs());
     // What has not ended counts as ending with the phase.
     let close_times =
         |per_second: f64| ((whole / per_second).min(10.0) - (sample / per_second).min(10.0)).abs() <= 3.0;

@@ -1,17 +1,16 @@
-//! Simulates variants of a finished load test: without its cluster changes, to learn their cost, and with
-//! possible remedies such as more memory, to see which help.
+//! Examines a finished load test: prices its changes, and simulates possible remedies such as more memory, to see
+//! which help.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use super::timeline::Pool;
+use super::pricing::price;
 use super::{Course, Prepared, periods, simulated};
 use crate::cluster::EARLY_JITTER;
-use crate::measure::effect::{Lasting, Pair, Stretch, answered, sum};
-use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, is_change, ratio};
+use crate::measure::effect::{Stretch, sum};
+use crate::measure::outcome::{EventSummary, Figures, Outcome, Recovery, Remedy, Totals, ratio};
 use crate::measure::remedy::RemedyKind;
 use crate::measure::result::RunResult;
-use crate::scenario::{Action, Fill, Length, Loop, OnNodeDown, RouterSpec, Routers, Scenario};
+use crate::scenario::{Action, Fill, OnNodeDown, RouterSpec, Routers, Scenario};
 
 /// More memory or longer TTLs are simulated as a remedy if evictions or expiry make more than this fraction
 /// of reads miss.
@@ -24,35 +23,6 @@ const COSTLY: f64 = 0.01;
 const HELPS: (f64, f64) = (0.25, 0.05);
 /// The TTL jitter that is simulated as a remedy for keys that all expire together.
 const JITTER: f64 = 0.3;
-
-/// What it means if a run's hit rate differs from that of its simulation before the first change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Baseline {
-    /// The simulation has an error, which lasts.
-    Settled,
-    /// The difference fades, so it must not be extended over the changes.
-    Unsettled,
-}
-
-impl Baseline {
-    /// A warm start compresses a long time into seconds, but keep-alives follow the clock. So the speed of the machine
-    /// decides which replicas full servers hold at first. That lasts at least until a server could have
-    /// replaced its items, for which it needs as many misses.
-    fn of(scenario: &Scenario, prepared: &Prepared, course: &Course, outcome: &Outcome) -> Self {
-        let has_keep_alives = scenario.cluster.has_copies() && scenario.cluster.node.program.is_none();
-        if prepared.warm_phase.is_none() || !has_keep_alives {
-            return Self::Settled;
-        }
-        let first_change = outcome.measured.events.iter().find(|event| event.is_change());
-        let before = 0..first_change.map_or(0, |event| event.at_get);
-        let misses = sum(&course.stretches, &before, |stretch| stretch.gets - stretch.hits);
-        let items_per_server = outcome.nodes.iter().map(|row| row.items).max().unwrap_or(0);
-        match misses < items_per_server as f64 {
-            true => Self::Unsettled,
-            false => Self::Settled,
-        }
-    }
-}
 
 /// Adds the cost of each cluster change, and the remedies that help, to a run's outcome.
 ///
@@ -77,142 +47,6 @@ pub(super) fn examine(
             predicted
         };
         outcome.add_remedies(remedies(scenario, prepared, &simulated.stretches, outcome));
-    }
-}
-
-/// Adds the cost of each cluster change to a run's outcome.
-fn price(
-    scenario: &Scenario,
-    prepared: &Prepared,
-    course: &Course,
-    predicted: &Course,
-    outcome: &mut Outcome,
-) {
-    if is_counted(scenario, outcome) {
-        judge_by_reasons(&mut outcome.measured, course);
-        if let Some(figures) = &mut outcome.predicted {
-            judge_by_reasons(figures, predicted);
-        }
-    } else if let Some(without) = without_changes(scenario, prepared, &outcome.measured) {
-        let baseline = Baseline::of(scenario, prepared, course, outcome);
-        judge(&mut outcome.measured, course, &without, baseline);
-        if let Some(figures) = &mut outcome.predicted {
-            judge(figures, predicted, &without, Baseline::Settled);
-        }
-    }
-}
-
-/// Whether the reasons of the misses give the exact cost of the changes: each key had a server all the time, and no
-/// item was evicted or expired. A comparison with a simulation would add the noise of the machine's timing.
-fn is_counted(scenario: &Scenario, outcome: &Outcome) -> bool {
-    let by_chance = |run: &Figures| {
-        let reasons = run.run.totals.misses_by_reason;
-        reasons.evicted + reasons.expired
-    };
-    // A miss without another reason counts as evicted, even if no server has evicted anything.
-    let has_room = outcome
-        .predicted
-        .as_ref()
-        .is_some_and(|predicted| by_chance(predicted) == 0)
-        && outcome.measured.run.totals.misses_by_reason.expired == 0
-        && outcome.nodes.iter().all(|row| row.evictions == 0);
-    let keeps_serving = |event: &EventSummary| match event.action.as_str() {
-        "add_node" | "remove_node" | "replace_node" => true,
-        "stop_node" | "start_node" => {
-            scenario.cluster.has_copies() && outcome.measured.run.totals.failed() == 0
-        }
-        _ => false,
-    };
-    let mut changes = outcome.measured.events.iter().filter(|event| event.is_change());
-    (has_room || by_chance(&outcome.measured) == 0) && changes.all(keeps_serving)
-}
-
-fn judge_by_reasons(run: &mut Figures, with: &Course) {
-    // Nothing was evicted or expired, so the changes also account for the misses without a reason.
-    let charged = |stretch: &Stretch| Stretch {
-        of_changes: stretch.of_changes + stretch.by_chance,
-        by_chance: 0,
-        ..*stretch
-    };
-    let without: Vec<Stretch> = with
-        .stretches
-        .iter()
-        .map(|stretch| charged(stretch).without_changes())
-        .collect();
-    judge(run, with, &answered(&without), Baseline::Settled);
-}
-
-/// Simulates the same requests without the cluster changes. Returns `None` if there are no changes.
-fn without_changes(scenario: &Scenario, prepared: &Prepared, run: &Figures) -> Option<Vec<Stretch>> {
-    run.events.iter().find(|event| event.is_change())?;
-    let mut unchanged = scenario.clone();
-    unchanged.events.retain(|event| !is_change(event.action.name()));
-    for (phase, span) in unchanged.phases.iter_mut().zip(&run.phases) {
-        phase.length = match scenario.load.mode {
-            Loop::Closed => Length::Requests(span.totals.offered),
-            Loop::Open => {
-                Length::Time(Duration::try_from_secs_f64(span.end_seconds - span.start_seconds).ok()?)
-            }
-        };
-    }
-    let (_, _, course) = simulated(&unchanged, prepared, Vec::new()).ok()?;
-    Some(course.stretches)
-}
-
-/// Compares the runs with and without cluster changes. Each change is charged the hits lost from its start
-/// until the next change.
-fn judge(run: &mut Figures, with: &Course, without: &[Stretch], baseline: Baseline) {
-    let Some(first) = run.events.iter().find(|event| event.is_change()) else {
-        return;
-    };
-    // A change takes time, and its cost counts from the group of gets in which it began.
-    let began = |event: &EventSummary| {
-        let pool = with
-            .pools
-            .iter()
-            .find(|pool| pool.from_get == event.at_get && pool.began_get < pool.from_get);
-        let group = pool.and_then(|pool| with.stretches.iter().rfind(|one| one.first_get <= pool.began_get));
-        group.map_or(event.at_get, |group| group.first_get)
-    };
-    let first = began(first);
-    let evicts = run.run.totals.misses_by_reason.evicted > 0;
-    // A database that stays overloaded keeps the cache cold.
-    let overload = run.metastable.then_some(Lasting::Loss);
-    let changes = run
-        .events
-        .iter_mut()
-        .filter(|event| event.is_change() && event.after.minimum.is_some());
-    let mut changes: Vec<&mut EventSummary> = changes.collect();
-    changes.sort_by_key(|event| event.at_get);
-    // A change that too few gets follow has no figures. Its cost counts for a neighbour, so the sum is complete.
-    let later = changes.iter().skip(1).map(|event| began(event));
-    let starts: Vec<u64> = [first].into_iter().chain(later).chain([u64::MAX]).collect();
-    let pair = match baseline {
-        Baseline::Settled => Pair::new(&with.stretches, without, first),
-        Baseline::Unsettled => Pair::between(&with.stretches, without),
-    };
-    for (event, ends) in changes.into_iter().zip(starts.windows(2)) {
-        let gets = ends[0]..ends[1];
-        let after = &mut event.after;
-        pair.judge_back(gets.clone(), event.at_seconds, after);
-        pair.judge_cost(
-            gets,
-            event.at_seconds,
-            overload.unwrap_or_else(|| lasting(&with.pools, ends[1], evicts)),
-            after,
-        );
-    }
-}
-
-/// What can last, with the servers that the run had just before the get `until`. A server that is away loses hits for
-/// as long as it is away. Another number of servers matters only if they evict.
-fn lasting(pools: &[Pool], until: u64, evicts: bool) -> Lasting {
-    let last = pools.iter().rfind(|pool| pool.from_get < until);
-    match pools.first().zip(last) {
-        Some((_, last)) if !last.is_whole => Lasting::Loss,
-        Some((first, last)) if evicts && last.servers < first.servers => Lasting::Loss,
-        Some((first, last)) if evicts && last.servers > first.servers => Lasting::Gain,
-        _ => Lasting::Nothing,
     }
 }
 
@@ -445,7 +279,6 @@ fn for_expiry(scenario: &Scenario, totals: &Totals) -> Option<Candidate> {
 #[cfg(test)]
 mod tests {
     use super::price;
-    use crate::measure::effect::Stretch;
     use crate::measure::metrics::{View, find};
     use crate::measure::outcome::{NodeRow, Outcome};
     use crate::measure::result::RunResult;
@@ -695,25 +528,58 @@ mod tests {
     }
 
     #[test]
-    fn reads_after_timeouts_are_extra_reads_of_a_warm_change() {
-        let mut run = roomy("", &[r#"at = "after+0s", do = "add_node""#])
-            .outcome
-            .measured;
-        run.events[0].at_get = 2_000;
-        let stretch = |(number, failed): (u64, u64)| Stretch {
-            first_get: number * 1_000,
-            gets: 1_000,
-            hits: (1_000 - failed) * 9 / 10,
-            failed,
-            backend_reads: failed + (1_000 - failed) / 10,
-            ..Stretch::default()
-        };
-        let with: Vec<Stretch> = (0..).zip([0, 0, 0, 500, 1_000, 0, 0, 0]).map(stretch).collect();
-        let with = Course {
-            stretches: with,
-            ..Default::default()
-        };
-        super::judge_by_reasons(&mut run, &with);
-        assert_eq!(run.events[0].after.extra_reads, Some(1_350.0));
+    #[ignore = "slow"]
+    fn a_change_costs_what_it_adds_to_the_run_with_the_earlier_changes() {
+        let flush = r#"at = "steady+2s", do = "flush""#;
+        let add = r#"at = "steady+2s", do = "add_node", count = 4"#;
+        let removal = r#"at = "after+2s", do = "remove_node", node = "node1""#;
+        // The flush moves the expiries. Without a TTL, the costs are counted by the reasons of the misses.
+        for (workload, first) in [(r#"ttl = { base = "8s" }"#, flush), ("", add)] {
+            let runs = [&[][..], &[first], &[first, removal]].map(|events| roomy(workload, events));
+            let reads = runs
+                .each_ref()
+                .map(|run| run.measured.run.totals.backend_reads as f64);
+            for (number, phase) in ["steady", "after"].into_iter().enumerate() {
+                let view = View::of(&runs[2], phase, false).unwrap();
+                let told = find("extra_reads").unwrap().value(&view).unwrap();
+                let added = reads[number + 1] - reads[number];
+                assert!(
+                    (told - added).abs() < 60.0,
+                    "{first}, {phase}: {told}, not {added}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_server_that_starts_again_ends_its_stop_and_saves_nothing() {
+        let events = [
+            r#"at = "steady+2s", do = "stop_node""#,
+            r#"at = "after+2s", do = "start_node""#,
+        ];
+        let runs = [&[][..], &events].map(|events| roomy("", events));
+        let reads = runs
+            .each_ref()
+            .map(|run| run.measured.run.totals.backend_reads as f64);
+        let costs = [0, 1].map(|event| runs[1].measured.events[event].extra_reads().unwrap());
+        assert!(costs.iter().all(|cost| *cost > 300.0), "{costs:?}");
+        assert!(
+            (costs[0] + costs[1] - (reads[1] - reads[0])).abs() < 60.0,
+            "{costs:?}, {reads:?}"
+        );
+    }
+
+    #[test]
+    fn a_saving_has_one_value_in_the_table_in_thresholds_and_in_json() {
+        let outcome = full(2, true, r#"{ at = "after+0s", do = "add_node" }"#);
+        let view = View::of(&outcome, "after", false).unwrap();
+        let metric = find("extra_reads").unwrap();
+        let reads = metric.value(&view).unwrap();
+        assert!(reads < 0.0, "{reads}");
+        assert_eq!(
+            outcome.measured.events[0].after.extra_reads.map(f64::round),
+            Some(reads)
+        );
+        assert!(card::text(&outcome).contains(&metric.unit.text(reads)));
     }
 }
