@@ -1,7 +1,7 @@
 //! The commands that the programs `loadtest` and `hearth` share. A program adds them to its own, parses its arguments
 //! with [`parse`], and offers the result to [`run`].
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -90,9 +90,8 @@ pub fn parse(cli: &mut clap::Command, mut args: Vec<OsString>) -> ArgMatches {
     if named.is_none_or(|command| Command::has_subcommand(command.get_name())) {
         args = service::arguments::normalize(cli.clone(), args);
     }
-    let typed = args.get(1).cloned().unwrap_or_default();
     cli.try_get_matches_from_mut(args)
-        .unwrap_or_else(|error| with_hint(error, &typed).exit())
+        .unwrap_or_else(|error| with_hint(error).exit())
 }
 
 /// Runs the chosen command. Returns `None` if it is one of the program's own.
@@ -143,21 +142,16 @@ pub fn run(mut cli: clap::Command, matches: &ArgMatches) -> Option<ExitCode> {
     Some(exit.into())
 }
 
-/// Adds a hint to the error of `command` if its servers were given in a wrong way.
-fn with_hint(mut error: clap::Error, command: &OsStr) -> clap::Error {
-    let is_router = matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(option)) if option == "--router");
-    let hint = match stray_word(&error) {
-        Some(word) if looks_like_server(word) => USE_COMMAS,
-        _ if is_router && command == "record" => {
-            "this command watches the servers behind the router: list them with --servers"
-        }
-        _ => return error,
-    };
+/// Adds a hint to the error of a command whose servers were given without commas.
+fn with_hint(mut error: clap::Error) -> clap::Error {
+    if !stray_word(&error).is_some_and(looks_like_server) {
+        return error;
+    }
     error.remove(ContextKind::SuggestedArg);
     error.remove(ContextKind::Usage);
     error.insert(
         ContextKind::Suggested,
-        ContextValue::StyledStrs(vec![hint.into()]),
+        ContextValue::StyledStrs(vec![USE_COMMAS.into()]),
     );
     error
 }
@@ -259,7 +253,7 @@ mod tests {
                 program("loadtest").try_get_matches_from(line.split(' '))
             };
             read("h:1,h:2").unwrap();
-            let error = with_hint(read("h:1 h:2").unwrap_err(), "".as_ref()).to_string();
+            let error = with_hint(read("h:1 h:2").unwrap_err()).to_string();
             assert!(error.contains("commas"), "{error}");
         }
     }

@@ -10,6 +10,7 @@ use service::number::{count, percent, whole};
 use super::observe::{self, Limits, Observed};
 use super::output::{self, Content};
 use super::refuse;
+use super::running::RunningArgs;
 use crate::access::AccessArgs;
 use crate::exit::Exit;
 use crate::program;
@@ -21,18 +22,13 @@ const USUAL_FILE: &str = "recording.csv";
 
 /// The arguments of `loadtest record`.
 #[derive(Debug, Clone, clap::Args)]
+#[command(mut_arg("router", |router| router.conflicts_with_all(["servers", "nodes"])))]
 pub(crate) struct RecordArgs {
     /// Record only these of --servers [default: all]. Example: --nodes 10.0.0.1:11211
     #[arg(long, value_name = "A,B,C", value_delimiter = ',', display_order = 1)]
     pub nodes: Vec<String>,
-    /// All servers, in the order of your router or clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211
-    #[arg(
-        long,
-        value_name = "A,B,C",
-        value_delimiter = ',',
-        required_unless_present = "nodes",
-        display_order = 0
-    )]
+    /// All servers, in the order of your router or clients. Write NAME=HOST:PORT if they have names there. Example: --servers 10.0.0.1:11211,10.0.0.2:11211 [default: those of the running cluster]
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',', display_order = 0)]
     pub servers: Vec<String>,
     /// Client library or hash that places the keys, such as pymemcache, dalli or ketama [default: detected]
     #[arg(long, value_name = "NAME")]
@@ -51,6 +47,8 @@ pub(crate) struct RecordArgs {
     pub out: PathBuf,
     #[command(flatten)]
     pub access: AccessArgs,
+    #[command(flatten)]
+    running: RunningArgs,
 }
 
 fn share(text: &str) -> Result<f64, String> {
@@ -64,7 +62,11 @@ pub(crate) fn main(args: &RecordArgs) -> Exit {
     if let Err(exit) = output::check("--out", &args.out, Content::Recording, &[]) {
         return exit;
     }
-    let (nodes, fleet) = match resolve(args) {
+    let servers = match servers(args) {
+        Ok(servers) => servers,
+        Err(problem) => return refuse(&problem, Exit::RunError),
+    };
+    let (nodes, fleet) = match resolve(args, &servers) {
         Ok(resolved) => resolved,
         Err(problem) => return refuse(&problem, Exit::BadInput),
     };
@@ -74,11 +76,22 @@ pub(crate) fn main(args: &RecordArgs) -> Exit {
     }
 }
 
-/// Resolves the addresses of the servers to record (`--nodes`) and of all servers (`--servers`).
-fn resolve(args: &RecordArgs) -> Result<(Vec<Observed>, Vec<Observed>), String> {
+/// The servers of the command line, or else those of the running cluster.
+fn servers(args: &RecordArgs) -> Result<Vec<String>, String> {
+    if !args.servers.is_empty() || !args.nodes.is_empty() {
+        return Ok(args.servers.clone());
+    }
+    let pool = args
+        .running
+        .pool("For servers without a router, list them with --servers")?;
+    Ok(pool.servers)
+}
+
+/// Resolves the addresses of the servers to record (`--nodes`) and of all `servers`.
+fn resolve(args: &RecordArgs, servers: &[String]) -> Result<(Vec<Observed>, Vec<Observed>), String> {
     let access = args.access.load()?;
     let nodes = observe::resolve(&args.nodes, &access)?;
-    let fleet = observe::resolve(&args.servers, &access)?;
+    let fleet = observe::resolve(servers, &access)?;
     if nodes.is_empty() || fleet.is_empty() {
         let all = [nodes, fleet].concat();
         return Ok((all.clone(), all));

@@ -1,4 +1,4 @@
-//! Asks a running cluster for the figures of its pool, for `forecast` and `resize`.
+//! Asks a running cluster for the figures of its pool, for `forecast`, `resize` and `record`.
 
 use std::path::PathBuf;
 
@@ -23,6 +23,12 @@ impl RunningArgs {
     /// Returns the pool with its figures, or why there are none. `otherwise` says what the command can do without a
     /// cluster.
     pub(super) fn ask(&self, otherwise: &str) -> Result<Pool, String> {
+        let mut pool = self.pool(otherwise)?;
+        pool.missing.take().map_or(Ok(pool), Err)
+    }
+
+    /// Returns the pool, which has its servers even if it has no figures.
+    pub(super) fn pool(&self, otherwise: &str) -> Result<Pool, String> {
         let router = self
             .router
             .clone()
@@ -37,12 +43,6 @@ impl RunningArgs {
         let names = Vec::from_iter(pools.iter().map(|pool| pool.name.as_str())).join(", ");
         pools.retain(|pool| self.pool.as_ref().is_none_or(|name| *name == pool.name));
         match (pools.pop(), pools.len()) {
-            (
-                Some(Pool {
-                    missing: Some(why), ..
-                }),
-                0,
-            ) => Err(why),
             (Some(pool), 0) => Ok(pool),
             _ if names.is_empty() => {
                 Err("the cluster has no servers yet. `hearth status` says why".to_owned())

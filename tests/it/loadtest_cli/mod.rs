@@ -74,7 +74,10 @@ fn a_mistake_exits_with_2_and_the_nearest_name() {
     refused(&["run", "builtin:resise"], &["resise", "resize"]);
     refused(&["run", "/no/such/file.toml"], &["/no/such/file.toml"]);
     refused(&["frobnicate"], &["frobnicate"]);
-    refused(&["record", "--router", "127.0.0.1:1"], &["with --servers"]);
+    refused(
+        &["record", "--router", "127.0.0.1:1", "--servers", "127.0.0.1:2"],
+        &["--router", "--servers"],
+    );
     refused(
         &["forecast", "--servers", "127.0.0.1:1", "--add", "2"],
         &["one server", "resize"],
