@@ -394,6 +394,10 @@ let minimum = after.minimum?;
     })
     .better(Lower),
     metric("timeouts", "Timeouts", Count, "Requests that got no reply in time", |v| count(v.span.totals.timeouts)).of_time(),
+    metric("writes.abandoned", "Abandoned writes", Count, "Sets, deletes and fills that got no reply in time. Such a write can land after a later one, and so cause stale values", |v| {
+        count(v.span.totals.abandoned_writes)
+    })
+    .better(Lower),
     metric("dropped", "Requests that were not sent", Count, "Requests that were left out because too many earlier ones were waiting for replies", |v| {
         count(v.span.totals.dropped)
     })

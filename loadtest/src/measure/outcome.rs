@@ -231,6 +231,8 @@ pub(crate) struct Totals {
     pub errors: u64,
     /// Number of requests that timed out.
     pub timeouts: u64,
+    /// Sets, deletes and fills that timed out. A server may still carry them out, even after a later write of the key.
+    pub abandoned_writes: u64,
     /// Number of scheduled requests that were never sent because `max_in_flight` was reached.
     pub dropped: u64,
     /// Backing store reads, and how many of them failed or timed out.

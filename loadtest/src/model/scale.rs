@@ -348,6 +348,7 @@ impl Factor {
             &mut of.fill_errors,
             &mut of.errors,
             &mut of.timeouts,
+            &mut of.abandoned_writes,
             &mut of.dropped,
         ] {
             let least = (*failed).min(1);

@@ -42,7 +42,8 @@ pub(super) fn advice(outcome: &RunResult) -> String {
                 true => " Without a router, a key can return to a server that still has a stale value. Hearth's router deletes such values first.",
                 false => "",
             };
-            return format!("Find out why {reads} reads returned a stale value.{hint} The first cases are listed below.");
+            let abandoned = abandoned_writes(totals.abandoned_writes);
+            return format!("Find out why {reads} reads returned a stale value.{abandoned}{hint} The first cases are listed below.");
         }
         _ if outcome.caveat(Caveat::Unsure).is_some() => Some("Shorten the phases: --dry-run simulates up to 10 million requests and keys without a sample."),
         Verdict::Failed => Some("Look at the failed expectations."),
@@ -87,6 +88,20 @@ pub(super) fn advice(outcome: &RunResult) -> String {
     } else {
         advice.join(" ")
     }
+}
+
+/// Names the writes that timed out as a cause of stale values, with a space before it. Empty if there were none.
+fn abandoned_writes(writes: u64) -> String {
+    let noun = match writes {
+        0 => return String::new(),
+        1 => "write",
+        _ => "writes",
+    };
+    format!(
+        " Clients abandoned {} {noun} after their timeout, and such a write can land after a later one, as on memcached. \
+         Raise `load.timeout`, and the timeout of your own clients.",
+        count(writes)
+    )
 }
 
 fn all_clear(outcome: &RunResult) -> &'static str {

@@ -625,4 +625,17 @@ mod tests {
             assert_eq!(texts(&outcome)[2].contains("286 reads"), is_told, "{expr}");
         }
     }
+
+    #[test]
+    fn abandoned_writes_are_named_as_a_cause_of_stale_values() {
+        let mut outcome = joined(0.895, 0.0, Recovery::Unknown);
+        outcome.measured.run.totals.stale_reads = 117;
+        assert!(!texts(&outcome)[2].contains("abandoned"));
+        outcome.measured.run.totals.abandoned_writes = 31;
+        let advice = &texts(&outcome)[2];
+        assert!(
+            advice.contains("abandoned 31") && advice.contains("load.timeout"),
+            "{advice}"
+        );
+    }
 }

@@ -18,7 +18,14 @@ use crate::measure::result::RunResult;
 const WIDTH: usize = 80;
 /// The metrics of the whole run that the table always shows, and those that it shows unless they are 0.
 const OF_RUN: [&str; 3] = ["hit_rate", "backend.reads", "backend.peak"];
-const UNLESS_ZERO: [&str; 5] = ["backend.failed", "requests.failed", "capacity", "p50", "p99"];
+const UNLESS_ZERO: [&str; 6] = [
+    "backend.failed",
+    "requests.failed",
+    "writes.abandoned",
+    "capacity",
+    "p50",
+    "p99",
+];
 /// Maximum number of changes shown side by side.
 const CHANGES_MAX: usize = 4;
 

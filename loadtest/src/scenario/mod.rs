@@ -572,7 +572,8 @@ impl Default for Load {
             arrival: Arrival::Poisson,
             pipeline: 1,
             connections: 32,
-            timeout: Time(Duration::from_millis(250)),
+            // The manual advises this for clients, because a write waits for some seconds after a crash.
+            timeout: Time(Duration::from_secs(5)),
             max_in_flight: 4_096,
             retries: 0,
         }

@@ -55,6 +55,12 @@ impl<C: Core> TestDriver<C> {
         heard.expect("the fake server speaks the protocol");
     }
 
+    /// Lets all open requests of a connection time out.
+    pub(in crate::drive) fn time_out(&mut self, line: usize, now: Nanos) {
+        let requests = &mut self.connections.lines[line].requests;
+        requests.give_up(now, &mut self.core, At { now, line });
+    }
+
     /// Simulates a connection that breaks and stays down.
     pub(in crate::drive) fn cut(&mut self, line: usize, now: Nanos) {
         self.connections.lines[line].up = false;

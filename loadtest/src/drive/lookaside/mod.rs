@@ -15,7 +15,7 @@ mod send;
 mod ttl;
 mod warm_start;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -333,6 +333,8 @@ pub(crate) struct Lookaside {
     returns: Vec<Return>,
     /// Descriptions of the first wrong and stale values.
     pub examples: Vec<String>,
+    /// The key and the version of the first writes that timed out.
+    abandoned: HashSet<(u32, u32)>,
     named: Vec<u8>,
 }
 
@@ -391,6 +393,7 @@ impl Lookaside {
             running: false,
             returns: Vec::new(),
             examples: Vec::new(),
+            abandoned: HashSet::new(),
             named: Vec::new(),
         }
     }
@@ -509,6 +512,9 @@ impl Core for Lookaside {
             return self.unseen_ended(true);
         }
         if ticket.kind != Kind::Get {
+            if why == Failure::Timeout {
+                self.abandon(&ticket);
+            }
             self.states[ticket.key as usize].write_failed = true;
             let sight = if ticket.kind == Kind::Delete {
                 Sight::Absent

@@ -12,6 +12,8 @@ use crate::scenario::Fill;
 use crate::workload::arrival::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
+/// Further abandoned writes are counted, but not named in the examples of stale values.
+const ABANDONED_MAX: usize = 100_000;
 
 impl Lookaside {
     /// Records a hit, even if the value was wrong or stale.
@@ -152,11 +154,23 @@ impl Lookaside {
         }
     }
 
+    /// Records a write that has timed out.
+    pub(super) fn abandon(&mut self, ticket: &Ticket) {
+        self.recorder.count(|totals| totals.abandoned_writes += 1);
+        if self.abandoned.len() < ABANDONED_MAX {
+            self.abandoned.insert((ticket.key, ticket.version));
+        }
+    }
+
     /// Records a stale read: a version that an acknowledged write had already replaced.
     pub(super) fn was_stale(&mut self, now: Nanos, ticket: Ticket, found: u32) {
         self.recorder.stale(self.states[ticket.key as usize].deleted);
+        let origin = match self.abandoned.contains(&(ticket.key, found)) {
+            true => " of an abandoned write",
+            false => "",
+        };
         let what = format!(
-            "stale: version {found}, when {} had been acknowledged before it was asked",
+            "stale: version {found}{origin}, when {} had been acknowledged before it was asked",
             ticket.version
         );
         self.example(now, ticket, &what);

@@ -129,3 +129,30 @@ fn however_a_miss_is_filled_nothing_read_is_stale_and_nothing_is_lost() {
         }
     }
 }
+
+#[test]
+fn an_abandoned_write_that_lands_last_is_named_with_its_stale_value() {
+    let space = keys(2);
+    let set = Row {
+        op: Op::Set,
+        ..get(0, &space)
+    };
+    let pace = || Pace::Closed { window: 1 };
+    let rows = replay(&[set, set, get(0, &space)]);
+    let core = client_that(Fill::Lookaside, &backend(), rows, space, pace());
+    let (mut bench, [mut server, ..]) = begin(core, pace(), u64::MAX);
+    let abandoned = bench.pump(0).remove(0);
+    bench.time_out(0, MS);
+    let later = bench.pump(2 * MS).remove(0);
+    let replies = [later, abandoned].map(|write| server.answer(&write));
+    bench.hear(0, &replies.concat(), 3 * MS);
+    let read = bench.pump(4 * MS).remove(0);
+    bench.hear(0, &server.answer(&read), 5 * MS);
+    let totals = bench.core.recorder.totals();
+    assert_eq!((totals.abandoned_writes, totals.stale_reads), (1, 1));
+    assert!(
+        bench.core.examples[0].contains("abandoned"),
+        "{:?}",
+        bench.core.examples
+    );
+}
