@@ -1,11 +1,12 @@
 //! The places of a member's state and of its items.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
+use std::fs::{self, File, Metadata, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use atomic_file::private;
 use tracing::{info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -27,7 +28,7 @@ pub(crate) fn state(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathB
 pub(crate) fn lock(path: &Path) -> Result<(PathBuf, File), String> {
     let refused = |why: &dyn std::fmt::Display| format!("the state directory {}: {why}", path.display());
     let unusable = |error: io::Error| refused(&format!("{error}; name another one with --state"));
-    (DirBuilder::new().recursive(true).mode(0o700).create(path)).map_err(unusable)?;
+    private::create_directory(path).map_err(unusable)?;
     let lock = File::open(path).map_err(unusable)?;
     match lock.try_lock() {
         Ok(()) => Ok((path.canonicalize().map_err(unusable)?, lock)),
@@ -86,7 +87,9 @@ fn remove_unused(items: &Path, persist: Option<&Path>) -> io::Result<bool> {
 pub(crate) fn in_shared_memory(state: &Path, item_bytes: u64) -> Result<PathBuf, String> {
     let path = default_for_items(state);
     let failed = |error: io::Error| format!("{}: {error}", path.display());
-    match DirBuilder::new().mode(0o700).create(&path) {
+    // Without the mount, the items must not land in a new directory of /dev.
+    fs::metadata(SHARED_MEMORY).map_err(failed)?;
+    match private::create_directory(&path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed(error)),
         _ => {}
     }

@@ -66,6 +66,7 @@ mod own_requests;
 mod packages;
 mod pipelining;
 mod placement;
+mod private_files;
 mod production;
 mod read_your_writes;
 mod recipes;

@@ -3,7 +3,6 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::ops::RangeInclusive;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -287,15 +286,9 @@ pub fn index_path(file: &Path) -> PathBuf {
 fn open_file(settings: &Settings) -> Result<File, OpenError> {
     let path = || settings.file.clone();
     let failed = |cause| OpenError::Io { file: path(), cause };
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        // The file holds cached values, so only its owner may access it.
-        .mode(0o600)
-        .open(&settings.file)
-        .map_err(failed)?;
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false);
+    let file = atomic_file::private::open(&settings.file, &mut options).map_err(failed)?;
     file.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => OpenError::InUse(path()),
         TryLockError::Error(cause) => failed(cause),

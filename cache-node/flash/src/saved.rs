@@ -15,7 +15,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -111,12 +111,7 @@ fn eights(bytes: &[u8]) -> impl Iterator<Item = u64> {
 /// Saves the flash index to a temporary file, and renames that to `path` once it is complete.
 pub(crate) fn save(path: &Path, head: &Head, parts: &[Mutex<Part>], log: &Log) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&new)?;
+    let file = atomic_file::private::open(&new, OpenOptions::new().write(true).create(true).truncate(true))?;
     let mut out = BufWriter::with_capacity(1 << 20, &file);
     let mut places = Vec::with_capacity(PARTS);
     let mut at = HEAD_BYTES as u64;

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir as Names, Mode, OFlags, fchmod, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, Dir as Names, Mode, OFlags, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::process::{getegid, geteuid, getgroups};
 
 /// The unit of `st_blocks` (stat(2)).
@@ -45,10 +45,10 @@ impl Dir {
         if !found.is_file() || found.uid() != geteuid().as_raw() || others_may_write {
             return Err(io::Error::other(format!("{name} is not a file of ours alone")));
         }
-        if group_may_write {
-            fchmod(&file, Mode::RUSR | Mode::WUSR)?;
+        match atomic_file::private::tighten(&file) {
+            Err(error) if group_may_write => Err(error),
+            _ => Ok(file),
         }
-        Ok(file)
     }
 
     /// Checks that a later start would accept a file that this process has just created. Some file systems give all

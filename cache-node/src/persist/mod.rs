@@ -24,9 +24,8 @@ mod superblock;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -280,9 +279,7 @@ impl PersistDir {
             });
         }
         let was_missing = !path.exists();
-        // Use mode 0700, so that only the node's user can read the cached values.
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(failed("create the directory"))?;
+        atomic_file::private::create_directory(path).map_err(failed("create the directory"))?;
         if was_missing {
             warn!(path = %path.display(), "created the missing directory of --persist: unless this is the first start, check that its drive is mounted");
         }

@@ -1,4 +1,5 @@
 //! Replaces a small file in one step. A reader finds the old contents or the new ones, never a part of either.
+//! [`private`] keeps this and all other files with keys from other users.
 //!
 //! ```
 //! use atomic_file::{Survives, replace};
@@ -10,9 +11,10 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+pub mod private;
+
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 /// How durable a file write must be: whether it survives a crash of the process or a power loss.
@@ -37,11 +39,7 @@ pub fn replace(path: &Path, contents: &[u8], survives: Survives) -> io::Result<(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
+    let mut file = private::open(&new, File::options().write(true).create_new(true))?;
     file.write_all(contents)?;
     if survives == Survives::ProcessCrash {
         return fs::rename(new, path);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::{fmt, thread};
 
 pub use atomic_file::Survives;
+use atomic_file::private;
 use tokio::sync::{mpsc, oneshot};
 
 pub use crate::files::Files;
@@ -102,7 +103,7 @@ impl Disk {
 }
 
 fn append(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
-    let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+    let mut file = private::open(path, OpenOptions::new().create(true).append(true))?;
     let length = file.metadata()?.len();
     let written = file.write_all(bytes).and_then(|()| {
         if survives == Survives::PowerFailure {
@@ -165,13 +166,13 @@ impl Files for SystemFiles {
     fn create_folder(&self, path: &Path) -> io::Result<()> {
         let missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.is_dir();
         let new: Vec<&Path> = path.ancestors().take_while(missing).collect();
-        with_reserve(path, 0, || fs::create_dir_all(path))?;
+        with_reserve(path, 0, || private::create_directory(path))?;
         new.into_iter().try_for_each(sync_name)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
         let mut options = OpenOptions::new();
-        let file = match options.create(true).truncate(false).write(true).open(path) {
+        let file = match private::open(path, options.create(true).truncate(false).write(true)) {
             Err(error) if takes_no_writes(&error) => File::open(path).map_err(|_missing| error)?,
             file => file?,
         };

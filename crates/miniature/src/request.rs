@@ -1,5 +1,7 @@
 //! A sampled request, and the form in which routers send each other their requests.
 
+use std::hash::{BuildHasher as _, RandomState};
+
 /// What a client did with a key, and what a get found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -116,6 +118,17 @@ impl Excerpt {
             request.write(&mut out);
         }
         out
+    }
+
+    /// Hashes the keys again, with a random seed that is not kept. The routers' common hash is public, so its reader could
+    /// confirm a guessed key. Requests for one key still belong together.
+    #[expect(clippy::cast_possible_truncation, reason = "a part of the hash")]
+    pub fn mask_keys(&mut self) {
+        let secret = RandomState::new();
+        for request in &mut self.requests {
+            request.key = secret.hash_one(request.key) as u32;
+            request.level = self.level;
+        }
     }
 
     /// `None` if the bytes are no excerpt.

@@ -282,3 +282,19 @@ fn a_loop_that_fits_only_on_all_servers_loses_more_than_the_items_of_a_stopped_o
         "{shift:?}, but {lost} are lost"
     );
 }
+
+#[test]
+fn masked_requests_have_nothing_of_the_public_hash_and_still_pair_up() {
+    let keys = [1, 2, 3, 1].map(|key| Request::new(mix(key) >> 8, Kind::Hit, 1, None, 0));
+    let public = Excerpt {
+        requests: keys.to_vec(),
+        ..Default::default()
+    };
+    let [mut one, mut other] = [public.clone(), public.clone()];
+    one.mask_keys();
+    other.mask_keys();
+    let hashes = |excerpt: &Excerpt| Vec::from_iter(excerpt.requests.iter().map(|request| request.key));
+    assert!(hashes(&one) != hashes(&public) && hashes(&one) != hashes(&other));
+    assert_eq!(one.requests[0], one.requests[3]);
+    assert!(one.requests.iter().all(|request| request.level == 0));
+}

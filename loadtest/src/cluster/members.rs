@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -61,12 +60,8 @@ impl Members {
         let token_file = logs.join("admin-token");
         let prepare = || {
             let mut options = OpenOptions::new();
-            let mut file = options
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&token_file)?;
+            let mut file =
+                atomic_file::private::open(&token_file, options.write(true).create(true).truncate(true))?;
             write!(file, "{:032x}", rand::random::<u128>())?;
             // The listeners exist together, so their ports differ.
             let [a, b, c] = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));

@@ -84,17 +84,19 @@ pub(crate) fn main(args: &TraceArgs) -> Exit {
     match &args.what {
         What::Stat(_) => super::print(&stat(&trace, &missed)),
         What::Head { .. } | What::Convert { out: None, .. } => super::print(&csv(&trace, &missed)),
-        What::Convert { out: Some(path), .. } => match crate::report::write(path, &csv(&trace, &missed)) {
-            Ok(()) => super::print(&format!(
-                "{} rows: {}\n",
-                count(trace.rows.len() as u64),
-                path.display()
-            )),
-            Err(error) => {
-                eprintln!("{}: {error}", program::name());
-                Exit::RunError
+        What::Convert { out: Some(path), .. } => {
+            match crate::report::write_private(path, &csv(&trace, &missed)) {
+                Ok(()) => super::print(&format!(
+                    "{} rows: {}\n",
+                    count(trace.rows.len() as u64),
+                    path.display()
+                )),
+                Err(error) => {
+                    eprintln!("{}: {error}", program::name());
+                    Exit::RunError
+                }
             }
-        },
+        }
     }
 }
 
@@ -116,11 +118,31 @@ fn csv(trace: &Trace, missed: &[bool]) -> String {
         write_row(
             &mut out,
             row.at_ms.into(),
-            &String::from_utf8_lossy(key),
+            &cell(key),
             size,
             row.op,
             row.ttl_seconds,
         );
+    }
+    out
+}
+
+/// A key as text that neither a spreadsheet nor a terminal executes. A byte that would begin a formula or control the
+/// terminal becomes `\xNN`, as do those that are not UTF-8. Whoever can choose a key, such as a user name, can send these.
+fn cell(key: &[u8]) -> String {
+    let escaped = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
+    let is_number = key.iter().skip(1).all(u8::is_ascii_digit);
+    let mut out = String::new();
+    for chunk in key.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            let begins_formula =
+                out.is_empty() && (matches!(letter, '=' | '@') || matches!(letter, '+' | '-') && !is_number);
+            match begins_formula || admin_api::key_text::is_unsafe(letter) {
+                true => out += &escaped(letter.to_string().as_bytes()),
+                false => out.push(letter),
+            }
+        }
+        out += &escaped(chunk.invalid());
     }
     out
 }

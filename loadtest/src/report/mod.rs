@@ -22,5 +22,5 @@ mod tiles;
 mod verdict;
 
 pub(crate) use self::artefacts::read;
-pub(crate) use self::artefacts::{ArtefactError, Artefacts, write};
+pub(crate) use self::artefacts::{ArtefactError, Artefacts, write, write_private};
 pub(crate) use self::verdict::Verdict;

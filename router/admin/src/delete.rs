@@ -15,7 +15,7 @@ use serde::Deserialize;
 use servers::key_list::{self, InspectError, KeyList, listed_key};
 use servers::server::Server;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tracing::{trace, warn};
 
 use super::body::Posted;
 use super::{Admin, Answer, Refusal, answer, bad, prefix};
@@ -63,7 +63,8 @@ pub(super) async fn by_prefix(State(admin): State<Admin>, body: Posted) -> Answe
         let counts = servers.iter().map(|server| count(shared, server, &patterns));
         deletion.servers = join_all(counts).await;
     } else {
-        warn!(prefix = ?prefix, "an operator deletes all keys with a prefix");
+        warn!("an operator deletes all keys with a prefix");
+        trace!(?prefix, "the prefix of the deleted keys");
         delete(shared, &patterns).await?;
         let _still_pending = timeout(APPLIED_TIMEOUT, applied(shared)).await;
     }

@@ -10,13 +10,13 @@
 //! it in use creates its spare one. After a takeover, the spare one can be a link to the predecessor's directory.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use atomic_file::Survives;
+use atomic_file::{Survives, private};
 use invalidation::SpoolError;
 use rustix::fs::Access;
 
@@ -189,15 +189,13 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error + use<> {
 /// Creates and opens a directory that only this user can enter. It has keys, and decides which servers get the clients'
 /// values, so one that another user has prepared is refused.
 fn make_private(path: &Path) -> io::Result<File> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    private::create_directory(path)?;
     let directory = File::open(path)?;
     let found = directory.metadata()?;
     if !is_own(&found) || !is_own(&path.symlink_metadata()?) {
         return Err(io::Error::other("it belongs to another user"));
     }
-    if found.mode() & 0o077 != 0 {
-        directory.set_permissions(Permissions::from_mode(0o700))?;
-    }
+    private::tighten(&directory)?;
     Ok(directory)
 }
 
@@ -299,22 +297,9 @@ impl DefaultState {
         base.sync_all()
     }
 
-    /// The router's files and directories. That of a service can have others.
-    fn state(&self) -> io::Result<Vec<PathBuf>> {
-        let is_segment = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "debt");
-        let mut paths = paths_in(&self.path)?;
-        paths.retain(|path| {
-            is_state_file(&path.file_name().unwrap_or_default().to_string_lossy())
-                || !path.is_symlink() && paths_in(path).is_ok_and(|inside| inside.iter().any(is_segment))
-        });
-        // This file comes last, so that the next start finishes an interrupted removal or copy.
-        paths.push(self.path.join(control::Saved::FILE));
-        Ok(paths)
-    }
-
     /// Removes the state of earlier routers.
     pub(super) fn clear(&self) -> io::Result<()> {
-        (self.state()?.iter()).try_for_each(|path| match path.is_dir() {
+        (state_in(&self.path)?.iter()).try_for_each(|path| match path.is_dir() {
             true => fs::remove_dir_all(path),
             false => fs::remove_file(path),
         })
@@ -322,8 +307,33 @@ impl DefaultState {
 
     /// Moves the state to `directory`, which may be on another disk.
     pub(super) fn move_to(&self, directory: &Path) -> io::Result<()> {
-        copy(&self.state()?, directory)?;
+        copy(&state_in(&self.path)?, directory)?;
         self.clear()
+    }
+}
+
+/// The router's files and directories. The directory of a service, or that of `--state`, can have others.
+fn state_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "debt");
+    let mut paths = paths_in(directory)?;
+    paths.retain(|path| {
+        is_state_file(&path.file_name().unwrap_or_default().to_string_lossy())
+            || !path.is_symlink() && paths_in(path).is_ok_and(|inside| inside.iter().any(is_segment))
+    });
+    // This file comes last, so that the next start finishes an interrupted removal or copy.
+    paths.push(directory.join(control::Saved::FILE));
+    Ok(paths)
+}
+
+/// Closes the state in `directory` to other users. The directory itself may be shared, as `/tmp` is, and keeps its mode.
+pub(super) fn tighten(directory: &Path) {
+    for path in state_in(directory).unwrap_or_default() {
+        if !path.is_symlink()
+            && let Ok(file) = File::open(&path)
+            && let Err(error) = private::tighten(&file)
+        {
+            tracing::warn!(path = %path.display(), %error, "other users can read the router's state: run `chmod go=` on it");
+        }
     }
 }
 
@@ -332,7 +342,7 @@ fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn copy(paths: &[PathBuf], directory: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    private::create_directory(directory)?;
     paths.iter().try_for_each(|path| {
         let target = directory.join(path.file_name().unwrap_or_default());
         match path.is_dir() {
@@ -357,6 +367,9 @@ fn path_bytes(config: Option<&Path>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     fn places(address: &str, host: &str, (name, directory): (&str, &Path)) -> Places {

@@ -91,6 +91,9 @@ pub(crate) fn start(
         state::enter(directory, &options, &checked.config, &disk)?;
     }
     state::adopt_former(&options, &checked.config, &disk)?;
+    if let Some(directory) = &options.spool {
+        default_state::tighten(directory);
+    }
     let home = addresses::home(&options, &checked.config, &host);
     let ledger = takeover::patiently(timeout, || {
         ledger::open(&options, &checked.settings, &disk, &home)

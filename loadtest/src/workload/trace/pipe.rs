@@ -5,7 +5,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -62,12 +62,7 @@ pub(super) fn open(path: &Path) -> io::Result<Reader> {
 fn nameless_file() -> io::Result<File> {
     let path = std::env::temp_dir().join(format!("hearth-trace-{:016x}", rand::random::<u64>()));
     let mut options = OpenOptions::new();
-    let file = options
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&path)?;
+    let file = atomic_file::private::open(&path, options.read(true).write(true).create_new(true))?;
     std::fs::remove_file(path).map(|()| file)
 }
 

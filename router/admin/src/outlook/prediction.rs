@@ -16,7 +16,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
 use servers::clock;
-use service::admin::pages;
+use service::admin::{Sees, pages};
 use tokio::task::spawn_blocking;
 
 use super::{FULL, Visited};
@@ -248,9 +248,14 @@ pub(crate) struct Wanted {
 pub(crate) async fn own_requests(
     State(admin): State<Admin>,
     Extension(recorder): Extension<Arc<Recorder>>,
+    Extension(sees): Extension<Sees>,
     Query(Wanted { pool, most }): Query<Wanted>,
 ) -> Response {
-    let bytes = own_excerpt(&admin, &recorder, &pool, most).to_bytes();
+    let mut excerpt = own_excerpt(&admin, &recorder, &pool, most);
+    if sees == Sees::MaskedKeys {
+        excerpt.mask_keys();
+    }
+    let bytes = excerpt.to_bytes();
     let process = &admin.shared.control_settings.id;
     pages::json(
         StatusCode::OK,
