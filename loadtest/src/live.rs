@@ -12,6 +12,7 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use indicatif::{ProgressBar, ProgressStyle};
+use service::admin::{self, Access};
 use service::exposition::Exposition;
 use service::number::{count, percent, seconds, short_count, whole};
 
@@ -111,7 +112,7 @@ impl Live {
     ///
     /// # Errors
     /// An address cannot be bound.
-    pub(crate) async fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
+    pub(crate) fn serve(&mut self, addresses: &[SocketAddr]) -> std::io::Result<Vec<SocketAddr>> {
         let page = self.page.clone().unwrap_or_default();
         let for_page = Arc::clone(&page);
         let for_metrics = Arc::clone(&page);
@@ -124,10 +125,9 @@ impl Live {
             .route("/metrics", get(async move || metrics(&for_metrics)));
         let mut served = Vec::new();
         for address in addresses {
-            let listener = tokio::net::TcpListener::bind(address).await?;
+            let listener = std::net::TcpListener::bind(address)?;
             served.push(listener.local_addr()?);
-            let app = app.clone();
-            tokio::spawn(async move { axum::serve(listener, app).await });
+            tokio::spawn(admin::serve(listener, app.clone(), Access::default()));
         }
         self.page = Some(page);
         Ok(served)

@@ -40,6 +40,7 @@ mod flash;
 mod gossip_membership;
 mod gossip_network;
 mod guards;
+mod http_limits;
 mod identity;
 mod installing;
 mod kubernetes;

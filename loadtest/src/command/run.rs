@@ -494,7 +494,7 @@ fn one(
             ("--prom", args.prom, "metrics", "metrics"),
         ] {
             let Some(address) = address else { continue };
-            let served = live.serve(&[address]).await;
+            let served = live.serve(&[address]);
             let served = served
                 .map_err(|error| refuse(&super::cannot_listen(option, address, &error), Exit::RunError))?;
             eprintln!("{what}: http://{}/{path}", served[0]);

@@ -6,15 +6,26 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::Access;
+use super::token::Token;
 
 /// Paths that are served for any `Host` header. Scrapers and probes use DNS names, and these paths reveal no
 /// secrets.
 const FOR_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+
+/// The configurable access rules of an admin port.
+#[derive(Debug, Clone, Default)]
+pub struct Access {
+    /// The token required for requests that change state or read whole keys. Without a token, only a loopback listener accepts
+    /// such requests.
+    pub token: Option<Token>,
+    /// Host names accepted in the `Host` header, besides `localhost` and the machine's own name. IP addresses
+    /// are always accepted.
+    pub hosts: Vec<String>,
+}
 
 /// The access rules of one admin listener.
 pub(super) struct Guard {
@@ -74,7 +85,7 @@ impl Guard {
             }
         }
         let token = self.access.token.as_ref();
-        let is_trusted = self.is_trusted(request);
+        let is_trusted = self.is_trusted(request.headers());
         let for_any_host = FOR_ANY_HOST.contains(&request.uri().path());
         // Browsers always send `Host`, so a request without it is not a DNS rebinding attack.
         let is_ours = host.is_none_or(|host| self.is_ours(host));
@@ -91,9 +102,9 @@ impl Guard {
         }
     }
 
-    /// Whether the request has the token.
-    fn is_trusted(&self, request: &Request) -> bool {
-        let header = request.headers().get(header::AUTHORIZATION);
+    /// Whether a request with these headers has the token.
+    pub(super) fn is_trusted(&self, headers: &HeaderMap) -> bool {
+        let header = headers.get(header::AUTHORIZATION);
         let secret = header.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let both = self.access.token.as_ref().zip(secret);
         both.is_some_and(|(token, secret)| token.is(secret.trim().as_bytes()))
@@ -117,7 +128,7 @@ impl Guard {
 
 /// Middleware that rejects requests that break the access rules and passes on the rest.
 pub(super) async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
-    let sees = match guard.access.token.is_none() || guard.is_trusted(&request) {
+    let sees = match guard.access.token.is_none() || guard.is_trusted(request.headers()) {
         true => Sees::WholeKeys,
         false => Sees::MaskedKeys,
     };
