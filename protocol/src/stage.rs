@@ -51,7 +51,14 @@ pub const fn is_id(cas: u64) -> bool {
 #[inline]
 #[must_use]
 pub fn is_step(set: &meta::Set<'_>) -> bool {
-    set.client_flags == STEP_FLAGS && set.mode == meta::SetMode::Add && set.exptime.0 == -1
+    resembles_step(set) && set.exptime.0 == -1
+}
+
+/// Whether this `ms` carries a step, or would if a router changed its TTL.
+#[inline]
+#[must_use]
+pub fn resembles_step(set: &meta::Set<'_>) -> bool {
+    set.client_flags == STEP_FLAGS && set.mode == meta::SetMode::Add
 }
 
 /// What a router asks of a server.

@@ -153,3 +153,31 @@ fn a_router_in_front_of_routers_keeps_its_markers_and_its_flags() {
         });
     }
 }
+
+#[test]
+fn no_client_sends_a_step_of_a_staged_write() {
+    const STEP_FLAGS: u32 = 1_213_355_091;
+    let server = node();
+    let router = Router::before(server.addr(), &[]);
+    let step = format!("prepare {} 0\r\nset hearth.debts 0 0 1\r\nx\r\n", u64::MAX);
+    let envelope = |flags| format!("ms lease {} ME T-1 F{STEP_FLAGS}{flags}\r\n{step}", step.len());
+    let mut client = router.client();
+    // A client that has announced itself as a router is no exception.
+    for before in ["version", "get hearth.routers.hello"] {
+        client.ask(before);
+        for flags in ["", " q"] {
+            let reply = client.ask(&envelope(flags));
+            assert!(reply.starts_with("CLIENT_ERROR"), "{reply}");
+        }
+    }
+    // The binary protocol's `add` with a date in the past would become the same `ms`.
+    let extras = [STEP_FLAGS.to_be_bytes(), 3_000_000_u32.to_be_bytes()].concat();
+    let mut binary = router.client();
+    binary.send(frame(0x02, &extras, b"lease", step.as_bytes()));
+    assert_ne!(read_frame(&mut binary).0, 0);
+    assert_eq!(Client::connect(server.addr()).stat("hearth_stages"), 0);
+    assert_eq!(
+        router.client().ask(&format!("ms plain 1 F{STEP_FLAGS}\r\nx")),
+        "HD"
+    );
+}

@@ -4,19 +4,28 @@
 //! |---|---|
 //! | for one of the routers' [own items](invalidation::own_items) | a client could let old values in |
 //! | with a NUL in its line | memcached 1.6.18 ends the line there, and then executes the value as commands |
+//! | a [step of a staged write](protocol::stage) | the server would run the command inside it, for any key and past the routes |
 
 use invalidation::own_items::{HELLO, is_own_name};
 use protocol::encode::response as lines;
+use protocol::stage::resembles_step;
 
 use crate::wire::ids::ClientId;
 use crate::wire::reply::{Kind, Reply};
 use crate::wire::request::{KeyRequest, RequestRef};
 use crate::worker::Core;
 
+const STEP_REFUSED: &[u8] = b"CLIENT_ERROR these client flags are reserved for routers\r\n";
+
 /// Whether a request for `key` may have to be refused. This runs for every request.
 #[inline]
 pub(super) fn is_suspect(single: &KeyRequest<'_>, key: &[u8]) -> bool {
-    is_own_name(key) || sends_nul(single, key)
+    is_own_name(key) || sends_nul(single, key) || sends_step(single)
+}
+
+#[inline]
+fn sends_step(single: &KeyRequest<'_>) -> bool {
+    matches!(single, KeyRequest::MetaSet(set) if resembles_step(set))
 }
 
 /// For a text as short as a key, this takes fewer instructions than `memchr`.
@@ -62,6 +71,10 @@ impl Core {
                 KeyRequest::Get { .. } => request.nothing(),
                 _ => Reply::said(Kind::ClientError, lines::BAD_COMMAND_LINE),
             });
+        }
+        // Routers send steps only to servers, so one in front of this router needs no exception.
+        if sends_step(single) {
+            return Some(Reply::said(Kind::ClientError, STEP_REFUSED));
         }
         let client = self.sessions.clients.get_mut(id)?;
         let is_hello = key == HELLO.as_bytes();
