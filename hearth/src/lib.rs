@@ -9,6 +9,7 @@ mod exposure;
 mod options;
 
 mod directories;
+mod own_certificate;
 mod parts;
 mod ports;
 

@@ -25,7 +25,7 @@ use tracing::{error, info, warn};
 
 use crate::error::Error::{self, Failed, Refused};
 use crate::options::{self, ADMIN_PORT, Options};
-use crate::{directories, exposure, parts, ports};
+use crate::{directories, exposure, own_certificate, parts, ports};
 
 /// How often a member checks that its server runs.
 const POLL: Duration = Duration::from_secs(2);
@@ -153,6 +153,8 @@ impl<'o> Prepared<'o> {
         let address = server
             .as_ref()
             .and_then(|server| Some(server.listen.first()?.address));
+        own_certificate::check(options, &router, address.map(|address| address.ip()))
+            .map_err(|error| Refused(error.to_string()))?;
         identity.describe(address.map(|address| Server {
             address: address.to_string(),
             zone,

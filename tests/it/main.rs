@@ -63,6 +63,7 @@ mod operator;
 mod operator_mistakes;
 mod overload;
 mod overtaken_copies;
+mod own_certificate;
 mod own_requests;
 mod packages;
 mod pipelining;

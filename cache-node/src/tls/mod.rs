@@ -8,7 +8,7 @@ mod sessions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use certificates::{Authorities, Identity, Presence};
+use certificates::{Authorities, Identity, Presence, Purpose};
 use parking_lot::RwLock;
 use protocol::UnixSeconds;
 use rustls::ServerConfig;
@@ -115,9 +115,15 @@ fn build(
     let provider = Arc::new(ciphers::provider(config.ciphers.as_deref())?);
     let key = config.key.as_deref().unwrap_or(&config.chain);
     let identity = Identity::load(&config.chain, key, config.key_format)?;
+    let verifies_clients = kinds.iter().any(|kind| *kind != ClientCerts::Ignore);
+    let peers_ca = match &config.client_ca {
+        Some(file) if verifies_clients => Some(Authorities::load(file)?),
+        _ => None,
+    };
+    identity.check(peers_ca.as_ref(), Purpose::Server)?;
     let clients = |presence| {
-        let authorities = match &config.client_ca {
-            Some(file) => Authorities::load(file)?,
+        let authorities = match &peers_ca {
+            Some(authorities) => authorities.clone(),
             // Without `ssl_ca_cert`, verify clients against the CA of the server's own chain.
             None => Authorities::behind(&config.chain)?,
         };

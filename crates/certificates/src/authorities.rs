@@ -68,6 +68,12 @@ impl Authorities {
         }
     }
 
+    /// Whether one of the CAs has this subject.
+    pub(crate) fn has_name(&self, name: &[u8]) -> bool {
+        let mut listed = self.listed.iter().filter_map(|listed| read(listed).ok());
+        listed.any(|listed| listed.subject == name)
+    }
+
     fn signed(&self, certificate: &Certificate<'_>) -> bool {
         let listed = self.listed.iter().filter_map(|listed| read(listed).ok());
         let mut issuers = listed.filter(|listed| listed.subject == certificate.issuer);

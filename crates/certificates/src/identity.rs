@@ -1,15 +1,19 @@
 //! This process's own TLS certificate and private key.
 
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use service::secret_file;
+use tracing::warn;
 
+use crate::authorities::Authorities;
 use crate::certificate::Certificate;
+use crate::own_check::{Flaw, Purpose, Verdict, judge};
+use crate::verifier::is_named;
 use crate::{Error, certificates, provider};
 
 /// A certificate with its chain of intermediates and its private key.
@@ -19,6 +23,8 @@ pub struct Identity {
     pub shown: Arc<SingleCertAndKey>,
     /// The earliest expiry of any certificate in the chain, in seconds of Unix time. `None` if unknown.
     pub ends: Option<u64>,
+    chain: Vec<CertificateDer<'static>>,
+    chain_file: PathBuf,
 }
 
 /// The encoding of a private key file.
@@ -51,10 +57,10 @@ impl Identity {
         // Detect the key type from the content, because OpenSSL accepts keys with the wrong PEM label.
         let key = PrivateKeyDer::try_from(key)
             .map_err(|why| Error::file(key_file, format!("cannot use the private key: {why}")))?;
-        let key = provider()
-            .key_provider
-            .load_private_key(key)
-            .map_err(|error| Error::file(key_file, error))?;
+        let key = provider().key_provider.load_private_key(key).map_err(|error| {
+            let advice = "use a key of P-256, P-384, P-521, Ed25519, or RSA with 2048 to 4096 bits";
+            Error::file(key_file, format!("{error}; {advice}"))
+        })?;
         let read: Vec<Certificate<'_>> = chain
             .iter()
             .map(|certificate| Certificate::read(certificate))
@@ -70,7 +76,48 @@ impl Identity {
         let ends = read.iter().map(|certificate| certificate.not_after).min();
         Ok(Self {
             ends,
-            shown: Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))),
+            shown: Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key))),
+            chain,
+            chain_file: chain_file.to_owned(),
         })
+    }
+
+    /// Checks that peers that run Hearth accept the certificate. `authorities` are those with which this program verifies
+    /// its peers. If none of them is the issuer, a flaw is only logged, because the peers may use OpenSSL.
+    ///
+    /// # Errors
+    /// One of `authorities` has issued the certificate, and this program would refuse it from a peer.
+    pub fn check(&self, authorities: Option<&Authorities>, purpose: Purpose) -> Result<(), Error> {
+        match judge(&self.chain, authorities, purpose) {
+            Verdict::Works => Ok(()),
+            Verdict::Doubtful(flaw) => {
+                let file = secret_file::name(&self.chain_file);
+                warn!(%file, "peers that run Hearth may refuse this certificate, because {flaw}");
+                Ok(())
+            }
+            Verdict::Fails(flaw) => Err(self.refused(flaw)),
+        }
+    }
+
+    /// Checks that peers which connect to the host name or IP address `name` accept the certificate.
+    ///
+    /// # Errors
+    /// The certificate is not valid for `name`.
+    pub fn check_name(&self, name: &str) -> Result<(), Error> {
+        let (Some(shown), Ok(wanted)) = (self.chain.first(), ServerName::try_from(name)) else {
+            return Ok(());
+        };
+        let kind = match wanted {
+            ServerName::IpAddress(_) => "IP",
+            _ => "DNS",
+        };
+        is_named(shown, &wanted).map_err(|_other_names| self.refused(Flaw::Name(format!("{kind}:{name}"))))
+    }
+
+    fn refused(&self, flaw: Flaw) -> Error {
+        Error::Refused {
+            chain: self.chain_file.clone(),
+            flaw,
+        }
     }
 }

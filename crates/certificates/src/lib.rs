@@ -5,9 +5,11 @@ mod certificate;
 mod ecdsa_p521;
 
 mod authorities;
-mod identity;
 
+mod own_check;
 mod verifier;
+
+mod identity;
 
 mod accepting;
 
@@ -20,6 +22,7 @@ use service::secret_file;
 
 pub use authorities::Authorities;
 pub use identity::{Identity, KeyFormat};
+pub use own_check::{Flaw, Purpose};
 pub use verifier::{Presence, anybody};
 
 /// Why certificates cannot be used. The text is one line that names the file.
@@ -42,6 +45,17 @@ pub enum Error {
         chain: PathBuf,
         /// The path of the private key file.
         key: PathBuf,
+    },
+    /// Peers with the program's own CAs would refuse its certificate.
+    #[error(
+        "{}: peers would refuse this certificate, because {flaw}",
+        secret_file::name(chain)
+    )]
+    Refused {
+        /// The path of the certificate file.
+        chain: PathBuf,
+        /// What is wrong with the certificate.
+        flaw: Flaw,
     },
 }
 

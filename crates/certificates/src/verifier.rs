@@ -207,7 +207,7 @@ fn is_signed_in_tls12(
 
 /// Checks that a certificate is valid for `name`. Uses the subject alternative names, or the common name if
 /// there are none.
-fn is_named(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+pub(crate) fn is_named(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
     let certificate = read(shown)?;
     if certificate.has_alternative_names {
         return verify_server_name(&ParsedCertificate::try_from(shown)?, name);

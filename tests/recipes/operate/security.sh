@@ -24,6 +24,14 @@ start 'cache-node -Z'
 printf 'version\r\nquit\r\n' | prints VERSION openssl s_client -quiet -verify_return_error -CAfile cert.pem 127.0.0.1:11211
 stop_all
 
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=authority -keyout ca.key -out ca.pem 2>/dev/null
+run 'openssl req'
+enter 'hearth cache-node -l 10.0.0.1 -Z -o ssl_chain_cert=cache1.pem,ssl_key=cache1.key,ssl_ca_cert=ca.pem,ssl_verify_mode=2 &'
+enter 'hearth router --sharded 10.0.0.1:11211:ascii:tls --tls-ca ca.pem --tls-cert cache1.pem --tls-key cache1.key &'
+store_keys 11211
+has_keys 11211
+stop_all
+
 servers 10.0.0.1:11211 10.0.0.2:11211
 echo '{"pools": {"main": {"servers": ["cache3=10.0.0.1:11211", "cache4=10.0.0.2:11211"]}}, "route": "PoolRoute|main"}' >/etc/hearth/router.json
 # The reader answers the question with yes.

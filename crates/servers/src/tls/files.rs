@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use certificates::{Authorities, Identity, KeyFormat, Presence, anybody, provider};
+use certificates::{Authorities, Identity, KeyFormat, Presence, Purpose, anybody, provider};
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -58,6 +58,9 @@ impl UpstreamTls {
     pub(super) fn of(files: &ServerFiles) -> Result<Self, TlsError> {
         let own = identity(files.cert.as_deref(), files.key.as_deref())?;
         let authorities = files.ca.as_deref().map(Authorities::load).transpose()?;
+        if let Some(own) = &own {
+            own.check(authorities.as_ref(), Purpose::Either)?;
+        }
         let by = |verifier: Option<Arc<dyn ServerCertVerifier>>| {
             verifier
                 .map(|verifier| connector(verifier, own.as_ref()))
@@ -100,6 +103,8 @@ impl SessionConfigs {
             let own = own.ok_or(TlsError::NoIdentity)?;
             made.shown = clients.cert.clone().zip(own.ends);
             let authorities = clients.ca.as_deref().map(Authorities::load).transpose()?;
+            // Most clients use OpenSSL, so their CAs say nothing about what they accept.
+            own.check(None, Purpose::Server)?;
             let required = authorities.map(|authorities| (authorities, Presence::Required));
             let config =
                 own.server_config(required.as_ref(), Arc::new(provider()), rustls::DEFAULT_VERSIONS)?;
