@@ -16,8 +16,9 @@ COPY --from=build /made/hearth /hearth
 # bash is also `sh`, because the shell of busybox prefers its own `nc` to the one in /bin.
 COPY --from=build /made/root /
 COPY ops/docker/root /
-# A server opens this admin address unless its arguments name another one.
-ENV PATH=/usr/local/bin:/bin HEARTH_NODE_ADMIN=[::]:9111
+# A server opens this admin address unless its arguments name another one. It serves other machines without -l, as
+# memcached's image does.
+ENV PATH=/usr/local/bin:/bin HEARTH_NODE_ADMIN=[::]:9111 HEARTH_NODE_CLIENTS=any
 # What outlives a container (a router's --state, a node's saved store) goes here, on a volume. A volume of an image that ran
 # as another user, such as 999, needs that user: docker run --user 999:999.
 COPY --from=build --chown=65532:65532 /made/data /var/lib/hearth

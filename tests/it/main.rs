@@ -105,6 +105,7 @@ mod staleness;
 mod stalled_connections;
 mod stalls;
 mod stored_data;
+mod strangers;
 mod system_names;
 mod systemd_and_compose;
 mod targets;

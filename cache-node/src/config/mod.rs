@@ -27,6 +27,8 @@ pub struct Config {
     /// TCP addresses to listen on (`-l`, `-p`). Default: port 11211 on all addresses, without TLS, as in
     /// memcached.
     pub listen: Vec<Listen>,
+    /// Who may connect to them. Default: only this machine, unless `-l`, `-Y` or client certificates are set.
+    pub audience: Audience,
     /// TLS settings for the TCP listeners (`-Z`, `-o ssl_…`). Default: no TLS.
     pub tls: Option<TlsConfig>,
     /// Protocols that clients may use (`-B`, `-S`). Default both: the first byte of a connection shows which one it uses.
@@ -167,6 +169,15 @@ pub enum OverLimit {
     Wait,
 }
 
+/// The machines whose clients a node serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    /// Other machines get one line that says why not, as in the protected mode of Redis.
+    OwnMachine,
+    /// All that reach a listener.
+    AnyMachine,
+}
+
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
@@ -200,6 +211,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             listen: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), DEFAULT_PORT).into()],
+            audience: Audience::OwnMachine,
             tls: None,
             protocol: Protocol::Auto,
             auth_file: None,

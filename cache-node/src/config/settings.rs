@@ -12,7 +12,10 @@ use super::flash::FlashFile;
 use super::listen::{listen_addresses, resolve};
 use super::member::ServerSettings;
 use super::tls::RawTls;
-use super::{Config, ConfigError, Gossip, LogFormat, MEMORY_MAX, OverLimit, Protocol, UnixSocket, bad};
+use super::{
+    Audience, ClientCerts, Config, ConfigError, Gossip, Listen, LogFormat, MEMORY_MAX, OverLimit, Protocol,
+    Transport, UnixSocket, bad,
+};
 use crate::ttl::JitterMode;
 
 /// The minimum of `--flash-writes-per-day`, in bytes. One hour's share of it still fits several of the
@@ -43,7 +46,9 @@ pub(super) struct Settings {
     #[arg(short, long, allow_negative_numbers = true, value_parser = whole_number, value_name = "NUM")]
     #[arg(help_heading = heading::NETWORK)]
     pub(super) port: Option<i64>,
-    /// Addresses to listen on [default: all]
+    /// Addresses to listen on [default: all, for this machine only]
+    ///
+    /// Other machines are served only with this option, with -Y, or if clients need certificates.
     ///
     /// Each is HOST or HOST:PORT. Separate several with commas. With -Z, the prefix notls: turns TLS off for one
     /// address, and mtls: requires client certificates there.
@@ -348,6 +353,11 @@ impl Settings {
             ..Config::default()
         };
         self.check_protocol(&mut config)?;
+        let needs_certificate = |listen: &Listen| listen.transport == Transport::Tls(ClientCerts::Require);
+        if self.listen.is_some() || config.auth_file.is_some() || config.listen.iter().any(needs_certificate)
+        {
+            config.audience = Audience::AnyMachine;
+        }
         self.check_sockets(&mut config)?;
         self.check_connections(&mut config)?;
         self.check_memory(&mut config)?;

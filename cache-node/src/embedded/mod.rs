@@ -189,6 +189,10 @@ fn refuse(error: &dyn std::error::Error) -> ExitCode {
 
 fn run(mut config: Config, detach: Detach) -> Result<Arc<Node>, StartError> {
     config.admin = config.admin.or_else(|| default_admin::address(&config));
+    // The image sets this. A container's network decides who reaches it, and manifests for memcached have no `-l`.
+    if std::env::var_os("HEARTH_NODE_CLIENTS").is_some_and(|clients| clients == "any") {
+        config.audience = crate::config::Audience::AnyMachine;
+    }
     let user = config.user.clone();
     let pid_path = config.pid_file.clone();
     let lock_memory = config.lock_memory;

@@ -7,6 +7,7 @@ mod control;
 mod link;
 mod rounds;
 mod socket;
+mod strangers;
 mod worker;
 
 use std::io;

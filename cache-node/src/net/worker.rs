@@ -18,10 +18,10 @@ use tracing::{debug, info, warn};
 
 use super::connection::{self, ConnectionEnd};
 use super::rounds::{Agenda, Registration, Rounds};
-use super::{BoundListener, Phase};
+use super::{BoundListener, Phase, strangers};
 use crate::clients::{Client, CloseReason, Peer, State};
 use crate::clock::Stopwatch;
-use crate::config::{ClientCerts, OverLimit, Transport};
+use crate::config::{Audience, ClientCerts, OverLimit, Transport};
 use crate::node::Node;
 use crate::tls::CloseNotifyStream;
 use crate::watch::Event;
@@ -190,7 +190,11 @@ async fn accept_tcp(listener: TcpListener, transport: Transport, shared: Arc<Sha
                     .or_else(|_unknown| listener.local_addr())
                     .unwrap_or(remote);
                 let peer = Peer::Tcp { remote, local };
-                if !shared.admit().await {
+                if shared.node.config.audience == Audience::OwnMachine
+                    && strangers::is_stranger(remote.ip(), local.ip())
+                {
+                    strangers::refuse(stream, transport, remote.ip());
+                } else if !shared.admit().await {
                     if let Ok(stream) = stream.into_std() {
                         // A TLS client expects a handshake and could not read a plaintext error.
                         if transport == Transport::Plain {
