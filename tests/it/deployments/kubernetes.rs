@@ -279,6 +279,35 @@ fn the_network_policy_admits_the_prometheus_of_the_pod_monitor() {
     );
 }
 
+#[test]
+#[ignore = "needs helm"]
+fn clients_of_other_namespaces_must_be_named_and_an_upgrade_asks_for_them() {
+    let named = "networkPolicy.clientsFrom[0].namespaceSelector.matchLabels.team=shop";
+    let Some(rendered) = render(&format!("router.tlsSecret=a,{named}")) else {
+        return;
+    };
+    let words = Vec::from_iter(rendered.split_whitespace()).join(" ");
+    for port in ["memcached", "memcached-tls"] {
+        let rule = "from: - podSelector: {} - namespaceSelector: matchLabels: team: shop";
+        assert!(words.contains(&format!("{{ port: {port} }}] {rule}")), "{port}");
+    }
+    for (setting, is_accepted) in [
+        ("ipv6=true", false),
+        ("networkPolicy.clientsFrom=[]", true),
+        ("networkPolicy.enabled=false", true),
+    ] {
+        let mut helm = Command::new("helm");
+        helm.args(["template", "try", "--is-upgrade", "--set-json", setting]);
+        let output = helm.arg(ops().join("helm/hearth")).output().expect("helm starts");
+        let is_named = String::from_utf8_lossy(&output.stderr).contains("networkPolicy.clientsFrom");
+        assert_eq!(
+            (output.status.success(), is_named),
+            (is_accepted, !is_accepted),
+            "{setting}"
+        );
+    }
+}
+
 /// Copies a directory as Flux reads it from Git.
 fn copy_without_links(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");

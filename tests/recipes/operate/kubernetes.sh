@@ -4,7 +4,7 @@
 block REGISTRY >production.yml
 run 'helm install' '/^helm/!d'
 says 'kind: Service metadata:[^:]* name: cache ' 'port: 11211' 'kind: Deployment metadata:[^:]* name: cache-router ' REGISTRY/hearth \
-  '--coordinator=kubernetes' '--admin-token=' 'kind: NetworkPolicy'
+  '--coordinator=kubernetes' '--admin-token=' 'kind: NetworkPolicy' 'metadata.name: shop'
 
 block ignoreDifferences | sed -nE 's/.*kind: (\w+), name: ([a-z-]+),.*/kind: \1 metadata: name: \2 /p' >ignored
 mapfile -t ignored <ignored

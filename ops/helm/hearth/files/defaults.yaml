@@ -143,6 +143,9 @@ monitoring:
 networkPolicy:
   # Only routers can connect to the nodes. Clients can connect only to the memcached port of the routers.
   enabled: true
+  # List of NetworkPolicyPeers that may use the cache, besides the pods of the release's namespace.
+  # For the namespace shop: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } } }]
+  clientsFrom: null
   # List of NetworkPolicyPeers that may read the metrics and the built-in dashboards.
   # Empty: with monitoring.podMonitor, the Prometheus pods of all namespaces. Otherwise nobody.
   monitoringFrom: []

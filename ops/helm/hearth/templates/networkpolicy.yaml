@@ -1,5 +1,14 @@
 {{- include "hearth.defaults" . -}}
 {{- if .Values.networkPolicy.enabled }}
+{{- $clients := .Values.networkPolicy.clientsFrom }}
+{{- if and .Release.IsUpgrade (kindIs "invalid" $clients) }}
+{{- /* Earlier charts admitted clients from anywhere. Only a policy that restricts them already is safe to replace. */}}
+{{- $installed := lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (printf "%s-router" .Release.Name) }}
+{{- if not (dig "spec" "ingress" (list dict) $installed | first).from }}
+{{- fail "set networkPolicy.clientsFrom: the network policy admits only clients of the release's namespace and those of this list, so this upgrade could cut an application off. Use [] for no others, or [{namespaceSelector: {}}] for the pods of all namespaces" }}
+{{- end }}
+{{- end }}
+{{- $clients = prepend ($clients | default list) (dict "podSelector" dict) }}
 {{- $routers := list "router" "coordinator" }}
 {{- $monitoring := .Values.networkPolicy.monitoringFrom }}
 {{- if and .Values.monitoring.podMonitor (not $monitoring) }}
@@ -42,12 +51,14 @@ spec:
       - { key: app.kubernetes.io/component, operator: In, values: [router, coordinator] }
   policyTypes: [Ingress]
   ingress:
-    # Clients can connect from anywhere.
+    # Clients of this namespace, and those of networkPolicy.clientsFrom.
     {{- if not .Values.router.tlsOnly }}
     - ports: [{ port: memcached }]
+      from: {{ toYaml $clients | nindent 8 }}
     {{- end }}
     {{- if .Values.router.tlsSecret }}
     - ports: [{ port: memcached-tls }]
+      from: {{ toYaml $clients | nindent 8 }}
     {{- end }}
     # Other routers and stopping nodes use the admin port.
     - ports: [{ port: admin }]
