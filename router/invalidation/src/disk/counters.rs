@@ -65,3 +65,17 @@ impl CountersFile {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::ByAddress;
+
+    /// The router ignores a file that it cannot parse, so no other test would notice a changed format.
+    #[test]
+    fn the_stored_counters_of_a_node_and_a_memcached_open_whole() {
+        let stored = include_str!("../../../../tests/stored/router/counters-1/counters.json");
+        let counters: ByAddress = serde_json::from_str(stored).unwrap();
+        assert_eq!(counters.values().filter(|counter| counter.is_known()).count(), 2);
+        assert_eq!(serde_json::to_string(&counters).unwrap(), stored);
+    }
+}
