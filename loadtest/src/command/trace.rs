@@ -128,7 +128,7 @@ fn csv(trace: &Trace, missed: &[bool]) -> String {
 }
 
 /// A key as text that neither a spreadsheet nor a terminal executes. A byte that would begin a formula or control the
-/// terminal becomes `\xNN`, as do those that are not UTF-8. Whoever can choose a key, such as a user name, can send these.
+/// terminal becomes `\xNN`, as do those that are not UTF-8. Keys often contain user input, such as a user name.
 fn cell(key: &[u8]) -> String {
     let escaped = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
     let is_number = key.iter().skip(1).all(u8::is_ascii_digit);

@@ -281,8 +281,8 @@ fn judge(run: &mut Figures, with: &Course, references: &[Reference], baseline: B
     }
 }
 
-/// What can last if the servers go `from` one pool `to` another. A server that is away loses hits for as long as it is
-/// away. Another number of servers matters only if they evict.
+/// What can last if the servers go `from` one pool `to` another. A server that is down loses hits for as long as it is
+/// down. Another number of servers matters only if they evict.
 fn lasting(from: Option<&Pool>, to: Option<&Pool>, evicts: bool) -> Lasting {
     match from.zip(to) {
         Some((_, to)) if !to.is_whole => Lasting::Loss,
