@@ -274,6 +274,31 @@ fn the_first_write_to_replicas_succeeds_although_a_server_was_slow_when_the_rout
     });
 }
 
+#[test]
+#[ignore = "slow without optimisation"]
+fn stores_of_unchanged_values_whose_clients_give_up_on_a_slow_link_lose_no_item() {
+    let hits = in_cluster(cluster(2, 2), async move |world| {
+        let mut talk = store_pages(&world, 300, 2000).await;
+        for server in &world.servers {
+            server.capacity.limit.set(Limit::Link(Duration::from_micros(33)));
+        }
+        let until = elapsed() + 15 * SECOND;
+        let mut workers = JoinSet::new();
+        for worker in 0..36 {
+            workers.spawn_local(read_and_store_pages(Rc::clone(&world), worker, until));
+            sleep(Duration::from_millis(25)).await;
+        }
+        workers.join_all().await;
+        sleep(60 * SECOND).await;
+        let mut hits = 0;
+        for page in 0..300 {
+            hits += usize::from(talk.ask(&format!("get {PAGE}{page}~"), 1).await.0.len() > 1);
+        }
+        hits
+    });
+    assert_eq!(hits, 300);
+}
+
 /// Lets `count` clients send a request each within two seconds. Returns the lines of their replies, and the longest wait.
 async fn crowd(
     world: &Rc<World>,

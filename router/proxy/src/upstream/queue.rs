@@ -46,8 +46,6 @@ struct Lane<T> {
     len_bytes: usize,
     /// The cost of the gets that were sent in its current turn.
     turn_bytes: usize,
-    /// Whether its client has left.
-    is_abandoned: bool,
 }
 
 #[derive(Debug)]
@@ -133,7 +131,6 @@ impl<T> Queue<T> {
                 requests: VecDeque::with_capacity(1),
                 len_bytes: 0,
                 turn_bytes: 0,
-                is_abandoned: false,
             }
         });
         self.barriers += usize::from(sender.is_none() && waiting.class == Class::Write);
@@ -253,13 +250,12 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Notes that `client` has left, and removes those of its requests for which `is_needless` holds.
+    /// Removes those requests of a client that has left for which `is_needless` holds.
     pub(super) fn abandon(&mut self, client: ClientId, is_needless: impl Fn(&T) -> bool) -> Vec<Waiting<T>> {
         let sender = Some(client);
         let Some(lane) = self.lanes.get_mut(&sender) else {
             return Vec::new();
         };
-        lane.is_abandoned = true;
         let mut removed = Vec::new();
         for (place, waiting) in std::mem::take(&mut lane.requests) {
             if is_needless(&waiting.request) {
@@ -284,9 +280,8 @@ impl<T> Queue<T> {
         removed
     }
 
-    /// Removes the requests at the front of each lane for which `is_over` holds. Its second argument is whether the request's
-    /// client has left. No client is deferred afterwards.
-    pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>, bool) -> bool) -> Vec<Waiting<T>> {
+    /// Removes the requests at the front of each lane for which `is_over` holds. No client is deferred afterwards.
+    pub(super) fn expire(&mut self, is_over: impl Fn(&Waiting<T>) -> bool) -> Vec<Waiting<T>> {
         let mut expired = Vec::new();
         let deferred = std::mem::take(&mut self.deferred);
         for sender in deferred
@@ -295,7 +290,7 @@ impl<T> Queue<T> {
         {
             while let Some(lane) = self.lanes.get(&sender)
                 && let Some((_, first)) = lane.requests.front()
-                && is_over(first, lane.is_abandoned)
+                && is_over(first)
             {
                 expired.extend(self.take_first(sender));
             }
@@ -402,14 +397,17 @@ mod tests {
         queue.defer(&(Micros(0)..Micros(2)));
         let removed = [0, 1].map(|client| queue.abandon(ids()[client], |word| &word[1..2] == "r").len());
         assert_eq!((removed, queue.len()), ([2, 1], 2));
-        assert_eq!(queue.expire(|_, has_left| has_left)[0].request, "aw2");
+        assert_eq!(
+            queue.expire(|waiting| waiting.class == Class::Write)[0].request,
+            "aw2"
+        );
         assert_eq!(order(queue), "cr1");
     }
 
     #[test]
     fn old_requests_expire_and_the_others_keep_their_turns() {
         let mut queue = queue("ar1 br1 ar2 cr1 br2");
-        let expired = queue.expire(|waiting, _| waiting.since < Micros(3));
+        let expired = queue.expire(|waiting| waiting.since < Micros(3));
         assert_eq!(
             Vec::from_iter(expired.iter().map(|waiting| waiting.request)),
             ["ar1", "ar2", "br1"]

@@ -252,12 +252,11 @@ impl ServerConnection {
             .note(self.window.limit_bytes() * self.peers, target / 2);
         let timeout = self.destination.server_timeout;
         let longest = timeout.saturating_mul(SENDING_TIMEOUTS);
-        let expired = self.backlog.queue.expire(|waiting, has_left| {
+        let expired = self.backlog.queue.expire(|waiting| {
             let is_over = |since: Micros, limit| waiting.since.max(since).after(limit) <= now;
             let is_silent = is_over(self.progress_at, timeout) || is_over(self.replied_at, longest);
-            // Writes go first, so those of clients that keep giving up would take all of the server's time.
-            let write_limit = if has_left { timeout } else { longest };
-            is_silent || !waiting.request.asked.op.is_get() && is_over(waiting.since, write_limit)
+            // A write that fails costs its item, so it waits as long if its client has left.
+            is_silent || !waiting.request.asked.op.is_get() && is_over(waiting.since, longest)
         });
         let hopeless = self.backlog.client_timeout.hopeless(self.window.allowed(), now);
         self.backlog.queue.defer(&hopeless);
@@ -275,7 +274,7 @@ impl ServerConnection {
         } else {
             error
         };
-        for waiting in self.backlog.queue.expire(|_, _| true) {
+        for waiting in self.backlog.queue.expire(|_| true) {
             self.fail_unsent(waiting, error, now);
         }
     }
