@@ -81,6 +81,21 @@ fn gets(client: &mut Client, request: &str, reply: &str) -> bool {
 }
 
 #[test]
+fn a_router_that_stops_lets_a_new_connection_finish_its_page() {
+    let mut cluster = Cluster::routed(Layout::Sharded, Program::CacheNode, 1, &[]);
+    let router = cluster.router.as_mut().expect("a router");
+    let began = tests::clock::now();
+    let mut client = Client::connect(router.addr());
+    client.exchange("get session\r\n", "END\r\n");
+    router.signal(Signal::TERM);
+    tests::clock::pause(Duration::from_millis(80));
+    let is_served = gets(&mut client, "set session 0 0 1\r\n1\r\n", "STORED\r\n");
+    // The router waits only so long, and a busy machine can need longer.
+    assert!(is_served || began.elapsed() >= Duration::from_millis(250));
+    assert_eq!(router.wait(EXIT_DEADLINE).code(), Some(0));
+}
+
+#[test]
 fn a_router_that_stops_serves_all_clients_until_a_lock_is_released() {
     for is_taken_over in [false, true] {
         let server = Process::start(Program::CacheNode, &["-m", "64", "-t", "1"]);

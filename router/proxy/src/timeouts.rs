@@ -17,6 +17,9 @@ pub(crate) const LATE_ADD_TIMEOUTS: u32 = 2;
 /// A router that stops serves a client this long after it has taken a lock, or after a server has stalled a request of
 /// that client.
 pub(crate) const LOCK_HOLD_MAX: Duration = Duration::from_secs(1);
+/// A router that stops serves a connection until it has this age. Django and PHP open one for each page, and would fail the
+/// page if it were closed between two requests.
+pub(crate) const PAGE_CONNECTION_MAX: Duration = Duration::from_millis(250);
 /// However often a server stalls, a lock delays a stop by this time at most.
 pub const STALLED_LOCK_HOLD_MAX: Duration = LOCK_HOLD_MAX.saturating_add(LONG_DEFAULT);
 

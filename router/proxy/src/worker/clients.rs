@@ -14,6 +14,7 @@ use super::SCRATCH_BYTES;
 use super::core::Core;
 use crate::net::ready::{SocketWaker, Token};
 use crate::net::socket::{Read, Socket};
+use crate::timeouts::PAGE_CONNECTION_MAX;
 use crate::wire::ids::ClientId;
 use crate::wire::request::FROM_ROUTER;
 use crate::worker::dispatch::{ReadOutcome, multiget_send};
@@ -61,7 +62,8 @@ impl Core {
             let waker = SocketWaker::new(Token::Client(id.index()), ready);
             Client::new(id, socket, waker, from)
         });
-        if let Some(client) = self.sessions.clients.get(id) {
+        if let Some(client) = self.sessions.clients.get_mut(id) {
+            client.accepted_at = self.now;
             client.ready.queue();
         }
         id
@@ -342,7 +344,7 @@ impl Core {
     }
 
     /// Stops reading from `clients`, for a worker that began to stop at `since`. Each is closed once it has its replies.
-    /// Returns those that are still served, because they hold a lock.
+    /// Returns those that are still served, because they hold a lock or have just connected.
     pub(super) fn close_gently(
         &mut self,
         clients: Vec<ClientId>,
@@ -350,7 +352,11 @@ impl Core {
         scratch: &mut [u8],
     ) -> Vec<ClientId> {
         let is_holder = |core: &Self, id| {
-            (core.sessions.clients.get(id)).map(|client| core.awaits_release(client, since))
+            let client = core.sessions.clients.get(id)?;
+            Some(
+                core.now < client.accepted_at.after(PAGE_CONNECTION_MAX)
+                    || core.awaits_release(client, since),
+            )
         };
         let mut holders = Vec::new();
         for id in clients {

@@ -144,7 +144,7 @@ pub struct Worker {
     scratch: Vec<u8>,
     readers: Readers,
     draining: bool,
-    /// The clients that a draining worker still serves because they hold a lock, and when it began to drain.
+    /// The clients that a draining worker still serves because they hold a lock or are new, and when it began to drain.
     lock_holders: Option<(Vec<ClientId>, Micros)>,
 }
 

@@ -130,6 +130,7 @@ pub(crate) struct Client {
     pub presence: Presence,
     /// When the router last took requests of the client, or went on reading them.
     pub heard_at: Micros,
+    pub accepted_at: Micros,
     /// Whether the client has ever sent a get.
     pub has_read: bool,
     /// Whether the client has ever sent a write while it awaited other replies.
@@ -184,6 +185,7 @@ impl Client {
             departure: Departure::default(),
             presence: Presence::Open,
             heard_at: Micros(0),
+            accepted_at: Micros(0),
             has_read: false,
             writes_behind_reads: false,
             from,
