@@ -47,10 +47,10 @@ contents:
   - { src: ops/package/hearth-router.openrc, dst: /etc/init.d/hearth-router, packager: apk, file_info: { mode: 0755 } }
 overrides:
   deb:
-    scripts: { postinstall: ops/package/postinstall, preremove: ops/package/preremove, postremove: ops/package/postremove }
+    scripts: { preinstall: ops/package/preinstall, postinstall: ops/package/postinstall, preremove: ops/package/preremove, postremove: ops/package/postremove }
   rpm:
-    scripts: { postinstall: ops/package/postinstall, preremove: ops/package/preremove, postremove: ops/package/postremove }
+    scripts: { preinstall: ops/package/preinstall, postinstall: ops/package/postinstall, preremove: ops/package/preremove, postremove: ops/package/postremove }
   apk:
     scripts: { preinstall: ops/package/preinstall.apk, preremove: ops/package/preremove.apk }
 apk:
-  scripts: { postupgrade: ops/package/postupgrade.apk }
+  scripts: { preupgrade: ops/package/preinstall, postupgrade: ops/package/postupgrade.apk }
