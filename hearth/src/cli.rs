@@ -18,8 +18,9 @@ Examples:
   hearth demo                            see what a resize costs
   hearth resize --from 8 --to 10 --items 3.5M --rate 20000 --hit-rate 95%
                                          will my database survive it?
-  hearth serve --join A,B,C --admin-token FILE -m 1024
-                                         on each machine of a cluster
+  hearth token | ssh B hearth token --set
+                                         create a cluster's token, and copy it
+  hearth serve --join A,B,C -m 1024      on each machine of the cluster
   hearth init                            then once, on any of them
                                          (clients connect to 127.0.0.1:11211)
   hearth status                          is all well?
@@ -43,7 +44,7 @@ How to write a scenario: docs/reference/scenarios.md";
 /// all others under the last.
 const TASKS: [(&str, &[&str]); 8] = [
     ("See what a resize costs", &["demo", "resize", "forecast"]),
-    ("Start a cluster", &["serve", "init"]),
+    ("Start a cluster", &["token", "serve", "init"]),
     ("Operate a cluster", &[]),
     (
         "Separate routers and servers",
@@ -80,6 +81,7 @@ struct Cli {
 enum Command {
     Serve(Box<Options>),
     Init(operator::Init),
+    Token(operator::TokenArgs),
     #[command(flatten)]
     Operator(operator::Command),
     /// Make this router the coordinator
@@ -118,6 +120,7 @@ fn run(mut args: Vec<OsString>, kept: KeptSockets) -> ExitCode {
     match Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(options) => serve::main(&options, kept),
         Command::Init(args) => operator::init(&args),
+        Command::Token(args) => operator::token(&args),
         Command::Operator(command) => operator::run(&command),
         Command::Promote(args) => operator::run_promote(&args),
     }

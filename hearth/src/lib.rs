@@ -12,6 +12,7 @@ mod directories;
 mod own_certificate;
 mod parts;
 mod ports;
+mod token;
 
 mod serve;
 

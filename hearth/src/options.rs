@@ -21,14 +21,14 @@ const NAME_MAX_BYTES: usize = 63;
     name = "serve",
     args_override_self = true,
     help_template = "{usage-heading} {usage}\n{options}{after-help}",
-    override_usage = "hearth serve [--join A,B,C --admin-token FILE] [OPTIONS]",
+    override_usage = "hearth serve [--join A,B,C] [OPTIONS]",
     after_help = "Also --zone NAME, --dial-own-server, memcached's -t THREADS, -c CLIENTS, -I SIZE\nThen `hearth init` once. Dashboard: port 9311. Manual: docs/operate/serve.md"
 )]
 pub(crate) struct Options {
     /// Some or all machines [default: only this one]
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', num_args = 1.., value_parser = machines)]
     join: Vec<String>,
-    /// Secret that all machines share. --join needs it
+    /// Shared secret [default: /etc/hearth/admin-token]
     #[arg(long, value_name = "FILE")]
     pub admin_token: Option<PathBuf>,
     /// Memory for items [default: 64]
@@ -70,7 +70,7 @@ pub(crate) struct Options {
     /// Its private key, in PEM
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Use mutual TLS between machines, with this CA
+    /// Machines also need a certificate of this CA
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
     /// Additional port for TLS clients
@@ -128,10 +128,6 @@ impl Options {
                 format!("--join names more than {JOIN_MAX} machines. A few are enough: members find the others"),
             ),
             (
-                !is_alone && self.admin_token.is_none(),
-                "--join needs --admin-token FILE, with the same content on all machines. Create it with `openssl rand -hex 32`".to_owned(),
-            ),
-            (
                 is_alone && self.no_server,
                 "--no-server needs --join with machines that have servers".to_owned(),
             ),
@@ -141,7 +137,7 @@ impl Options {
             ),
             (
                 self.tls_cert.is_some() && self.tls_ca.is_none() && self.tls_port.is_none(),
-                "--tls-cert alone encrypts nothing: add --tls-ca FILE for TLS between machines, or --tls-port PORT for clients".to_owned(),
+                "--tls-cert alone has no effect: add --tls-ca FILE for certificates between machines, or --tls-port PORT for clients".to_owned(),
             ),
         ];
         let mistake = mistakes.into_iter().find(|(is_made, _)| *is_made);
@@ -240,7 +236,6 @@ mod tests {
     #[test]
     fn a_mistake_is_named_with_its_fix() {
         for (options, fix) in [
-            ("--join a", "--admin-token FILE"),
             ("--join , --admin-token t", "names no machine"),
             ("--join a:11211 --admin-token t", "leave out :11211"),
             ("--join web1=a --admin-token t", "a host name or an IP address"),

@@ -14,10 +14,10 @@ use cache_node::config::Config;
 use cache_node::embedded::member as node;
 use router::OwnZone;
 use router::embedded::member::{
-    self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Security, Stream,
-    Wishes,
+    self as proxy, Ending, Identity, KeptSockets, MemberSecrets, OpenServer, OwnServer, Ports, SavedItems,
+    Security, Stream, Wishes,
 };
-use service::admin::Token;
+use service::admin::{Access, Token};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -25,7 +25,7 @@ use tracing::{error, info, warn};
 
 use crate::error::Error::{self, Failed, Refused};
 use crate::options::{self, ADMIN_PORT, Options};
-use crate::{directories, exposure, own_certificate, parts, ports};
+use crate::{directories, exposure, own_certificate, parts, ports, token};
 
 /// How often a member checks that its server runs.
 const POLL: Duration = Duration::from_secs(2);
@@ -103,6 +103,7 @@ struct Prepared<'o> {
     state: PathBuf,
     _state_lock: File,
     identity: Identity,
+    token: Token,
     ports: Ports,
     kept: KeptSockets,
     server: Option<Config>,
@@ -112,14 +113,23 @@ struct Prepared<'o> {
 impl<'o> Prepared<'o> {
     async fn new(options: &'o Options, mut kept: KeptSockets) -> Result<Self, Error> {
         options.check().map_err(Refused)?;
-        let token = options.admin_token.as_deref().map(Token::new).transpose();
-        let token = token.map_err(|why| Refused(format!("--admin-token: {why}")))?;
+        let shared_token = token::shared(options).map_err(Refused)?;
         let name = options.name.clone().map_or_else(host_name, Ok)?;
         let mut router = parts::router(options, &name).map_err(Refused)?;
         let path = (options.state.clone()).or_else(|| directories::state(|name| std::env::var_os(name)));
         let path =
             path.ok_or_else(|| Refused("HOME is not set: name a directory with --state".to_owned()))?;
         let (state, state_lock) = directories::lock(&path).map_err(Refused)?;
+        let token = shared_token
+            .map_or_else(|| token::own(&state), Ok)
+            .map_err(Refused)?;
+        let audience = token::audience().map_err(Refused)?;
+        router.admin_token = Some(token.file().to_owned());
+        router.secrets = Some(MemberSecrets {
+            token: token.clone(),
+            uses_certificates: options.tls_ca.is_some(),
+            audience,
+        });
         let zone = match &router.zone {
             Some(OwnZone::Named(zone)) => zone.clone(),
             _ => name.to_ascii_lowercase(),
@@ -136,14 +146,13 @@ impl<'o> Prepared<'o> {
                 tls: options.tls_ca.is_some(),
             },
         };
-        let identity = Identity::find(wishes, token, |awaited| {
+        let identity = Identity::find(wishes, Some(token.clone()), |awaited| {
             eprintln!("hearth: {awaited}");
             // The wait has no limit, so clients must not share it.
             kept = KeptSockets::default();
         });
         let identity = identity.await.map_err(Refused)?;
         let admin = identity.admin();
-        let uses_tls = options.tls_ca.is_some();
 
         let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
         let (server, ignored) = server.transpose().map_err(Refused)?.unzip();
@@ -158,7 +167,6 @@ impl<'o> Prepared<'o> {
         identity.describe(address.map(|address| Server {
             address: address.to_string(),
             zone,
-            uses_tls,
             ..Default::default()
         }));
         let ports = ports::of(&options.listen, &router, admin).map_err(Refused)?;
@@ -173,12 +181,24 @@ impl<'o> Prepared<'o> {
                 "these memcached options have no effect in Hearth"
             );
         }
-        if identity.lacks_servers().await {
-            // `hearth init` may come only after the service has started on all machines.
+        // The other machines may start only after this service has.
+        let mut prepare_to_wait = || {
             kept = KeptSockets::default();
             // A handler outlasts its stream, so `systemctl reload` does not end the process.
             drop(signal(SignalKind::hangup()));
             proxy::report_ready();
+        };
+        let access = Access {
+            token: Some(token.clone()),
+            hosts: router.admin_host.clone(),
+            audience,
+        };
+        (identity
+            .await_upgrade(&admins, access, &mut prepare_to_wait)
+            .await)
+            .map_err(Refused)?;
+        if identity.lacks_servers().await {
+            prepare_to_wait();
         }
         router.start_as(identity.router_start().await);
         proxy::check(&router).map_err(Refused)?;
@@ -187,6 +207,7 @@ impl<'o> Prepared<'o> {
             state,
             _state_lock: state_lock,
             identity,
+            token,
             ports,
             kept,
             server,
@@ -264,28 +285,20 @@ impl<'o> Prepared<'o> {
             );
         }
         let ip = self.identity.admin().ip();
-        let router = &self.router;
-        let server_is_open =
-            self.server.is_some() && self.options.auth_file.is_none() && self.options.tls_ca.is_none();
-        let clients = self.ports.clients.iter().map(|address| {
+        let mut clients = self.ports.clients.iter().map(|address| {
             if address.ip().is_unspecified() {
                 ip
             } else {
                 address.ip()
             }
         });
-        let mut exposed = Vec::new();
-        if router.auth_file.is_none() {
-            exposed.extend(clients);
-        }
-        if server_is_open {
-            exposed.push(ip);
-        }
-        if let Some(address) = exposed.into_iter().find(|ip| exposure::is_public(*ip)) {
+        if self.router.auth_file.is_none()
+            && let Some(address) = clients.find(|ip| exposure::is_public(*ip))
+        {
             warn!(
                 %address,
                 "this address is public, and needs no authentication: whoever reaches it can read and change all items. \
-                 Use a private address with --advertise and -l, a firewall, or -Y FILE"
+                 Use a private address with -l, a firewall, or -Y FILE"
             );
         }
     }
@@ -303,12 +316,13 @@ impl<'o> Prepared<'o> {
                 ),
             }
         }
+        let keyring = Arc::clone(self.token.keyring());
         Box::new(move |saved| {
             let saved = match saved {
                 SavedItems::Serve => node::SavedItems::Serve,
                 SavedItems::Flush => node::SavedItems::Flush,
             };
-            *lock(&running) = Some(node::start(config, saved).map_err(|error| error.to_string())?);
+            *lock(&running) = Some(node::start(config, saved, keyring).map_err(|error| error.to_string())?);
             Ok(())
         })
     }

@@ -1,4 +1,4 @@
-//! Connects to servers that may need TLS and a login.
+//! Connects to servers that may need TLS, a login, or the token of their members.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use servers::stream::Stream;
-use servers::tls::{ClientFiles, ServerFiles, ServerTls, Tls, Verification};
+use servers::tls::{ClientFiles, MemberLink, ServerFiles, ServerTls, Tls, Verification};
+use service::admin::Token;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -44,6 +45,8 @@ pub(crate) struct Access {
     tls: Option<Arc<(Tls, ServerTls)>>,
     /// The login credentials in the form `user password`, as the text protocol sends them.
     login: Option<Arc<str>>,
+    /// Set if the servers may be those of members.
+    token: Option<Token>,
 }
 
 impl std::fmt::Debug for Access {
@@ -91,11 +94,18 @@ impl AccessArgs {
         Ok(Access {
             tls: tls.transpose()?,
             login: login.transpose()?,
+            token: None,
         })
     }
 }
 
 impl Access {
+    /// Tries the link of members first. No token travels in that.
+    #[must_use]
+    pub(crate) fn with_token(self, token: Option<Token>) -> Self {
+        Self { token, ..self }
+    }
+
     /// Creates the endpoint of a server. `written` is the `HOST:PORT` or `NAME=HOST:PORT` that `address` was
     /// resolved from.
     #[must_use]
@@ -127,13 +137,25 @@ impl Endpoint {
 
     /// Connects and logs in.
     pub(crate) async fn stream(&self) -> io::Result<Box<dyn Stream>> {
-        let tcp = self.tcp().await?;
-        let mut stream: Box<dyn Stream> = match self.access.tls.as_deref() {
-            Some((tls, how)) => Box::new(tls.stream(how, &self.host, tcp).await?),
-            None => Box::new(tcp),
+        let mut stream: Box<dyn Stream> = match (self.linked().await, self.access.tls.as_deref()) {
+            (Some(linked), _) => linked,
+            (None, Some((tls, how))) => Box::new(tls.stream(how, &self.host, self.tcp().await?).await?),
+            (None, None) => Box::new(self.tcp().await?),
         };
         self.log_in(&mut stream).await?;
         Ok(stream)
+    }
+
+    /// `None` unless the server is that of a member with the same token.
+    async fn linked(&self) -> Option<Box<dyn Stream>> {
+        let (tls, certificates) = self.access.tls.as_deref().cloned().unzip();
+        let link = MemberLink {
+            token: self.access.token.clone()?,
+            certificates,
+        };
+        let socket = self.tcp().await.ok()?;
+        let stream = tls.unwrap_or_default().open_link(&link, &self.host, socket).await;
+        Some(Box::new(stream.ok()?))
     }
 
     /// Like [`Endpoint::stream`], for the load generator, which needs a socket. With TLS, that is one end of

@@ -38,6 +38,8 @@ services:
     hostname: cache1
     networks: { default: { ipv4_address: 10.112.11.11 } }
     volumes: ["cache1:/var/lib/hearth", "token:/etc/hearth:ro"]
+    # A published port makes the host's browser look like another machine.
+    environment: { HEARTH_ADMIN_CLIENTS: any }
     ports: ["127.0.0.1:11211:11211", "127.0.0.1:9311:9311"]
   cache2:
     <<: *member

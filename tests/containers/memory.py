@@ -69,7 +69,7 @@ def a_full_member_serves_two_thousand_clients_within_the_limit_of_the_manual(eng
     limit = max(memory * 6 // 5, memory + 50)
     assert "1.2 times `-m`, and at least `-m` plus 50 MiB" in (ROOT / "docs/operate/sizing.md").read_text()
     addresses, shared = [engine.new_address() for _ in range(3)], engine.folder("token")
-    (shared / "token").write_text("0123456789abcdef\n")
+    (shared / "token").write_text("0123456789abcdef0123456789abcdef\n")
     options = [f"--memory={limit}m", f"--memory-swap={limit}m", "--shm-size=320m", f"--volume={shared}:/shared:ro"]
     command = f"serve --join {','.join(addresses)} --admin-token /shared/token --state /var/lib/hearth -l 0.0.0.0 -m {memory} -t 4"
     members = [engine.start([*options, IMAGE, *command.split(), "--router-args=--server-timeout=60s"], address) for address in addresses]

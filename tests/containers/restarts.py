@@ -47,7 +47,7 @@ class Machine:
         delay.parent.mkdir()
         script = "while [ -e /etc/hold ]; do touch /var/lib/hearth/is-held; sleep 0.05; done; rm -f /var/lib/hearth/is-held"
         delay.write_text(f"[Service]\nExecStartPre=/bin/sh -c '{script}'\n")
-        (self.root / "etc/hearth/admin-token").write_text("0123456789abcdef\n")
+        (self.root / "etc/hearth/admin-token").write_text("0123456789abcdef0123456789abcdef\n")
         self.container.execute("sh", "-c", "chgrp hearth /etc/hearth/admin-token && chmod 640 /etc/hearth/admin-token")
         self.container.execute("systemctl", "daemon-reload")
 

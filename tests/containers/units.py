@@ -137,16 +137,20 @@ def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(en
     assert (first_root / "var/lib/hearth/member.json").is_file()
     first.execute("systemctl", "stop", MEMBER)
 
-    first.execute("bash", "-c", " && ".join(recipe(page, "openssl rand")))
+    second.execute("sh", "-c", 'echo "$1" | hearth token --set', "-", first.execute("hearth", "token").strip())
     flags = recipe(page, "SERVE_FLAGS")[0].replace("10.0.0.1,10.0.0.2,10.0.0.3", f"{first.address},{second.address}")
-    (second_root / "etc/hearth/admin-token").write_text((first_root / "etc/hearth/admin-token").read_text())
-    second.execute("sh", "-c", "chgrp hearth /etc/hearth/admin-token && chmod 640 /etc/hearth/admin-token")
     for machine, root in (first, first_root), (second, second_root):
         (root / f"etc/default/{MEMBER}").write_text(flags + "\n")
         machine.execute("sh", "-c", enable)
     assert "2 machines" in " ".join(second.execute(*init.split()).split())
     assert "value" not in first.execute(*ASK, "get alone\r\n")
     assert "STORED" in first.execute(*ASK, "set shared 0 0 5\r\nvalue\r\n")
+
+    # An upgrade from 0.6.0 leaves the member running.
+    process = first.execute("systemctl", "show", "--property=MainPID", MEMBER)
+    (first_root / "etc/hearth/upgrade-together").touch()
+    assert "systemctl restart hearth" in first.execute("sh", "/ops/package/postinstall", "configure")
+    assert first.execute("systemctl", "show", "--property=MainPID", MEMBER) == process
 
     # An upgrade of the package, on both machines at once.
     with ThreadPoolExecutor() as pool:

@@ -111,7 +111,7 @@ fn a_member_keeps_all_fields_of_its_stored_file() {
     assert!(expected["alone_with"].is_array() && expected["security"].is_object());
     let state = copy_of(CLONED_MEMBER);
     let token = state.path().join("token");
-    fs::write(&token, "0123456789abcdef").expect("a token file");
+    fs::write(&token, "0123456789abcdef0123456789abcdef").expect("a token file");
 
     let [clients, admin, server] = [(); 3].map(|()| ports::unused());
     let cluster = "--name web4 --join 127.0.0.11:26021,127.0.0.12:26021,127.0.0.13:26021";
@@ -124,7 +124,9 @@ fn a_member_keeps_all_fields_of_its_stored_file() {
 
     // Its new address makes the member write the file again.
     expected["admin"] = format!("127.0.0.1:{admin}").into();
-    eventually(TIMEOUT, "only the address has changed", || {
+    expected["format"] = 2.into();
+    expected["keys"] = [cluster_link::Key::of_token(&read_text(state.path(), "token")).to_saved()].into();
+    eventually(TIMEOUT, "only the address and the keys have changed", || {
         let written = read_json(state.path(), "member.json");
         if written == expected {
             Ok(())

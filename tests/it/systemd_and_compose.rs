@@ -141,7 +141,7 @@ fn a_composed_cluster_serves() {
         let nodes: Vec<Process> = (0..3).map(|_| start(Program::CacheNode, node)).collect();
         let mut words = router.clone();
         let scratch = tempfile::TempDir::new().expect("a scratch folder");
-        fs::write(scratch.path().join("token"), "0123456789abcdef").expect("a token");
+        fs::write(scratch.path().join("token"), "0123456789abcdef0123456789abcdef").expect("a token");
         for word in &mut words {
             for (index, node) in nodes.iter().enumerate() {
                 *word = word.replace(&format!("=node{}:11211", index + 1), &format!("={}", node.addr()));

@@ -8,6 +8,6 @@ says '8 to 10, cold .*too many' 'one server at a time'
 # shellcheck source=tests/recipes/machines.sh
 . "$ROOT/tests/recipes/machines.sh"
 needs groupadd
-run 'openssl rand'
+copies_token
 found_cluster 'hearth serve --join'
 shares_keys 11211

@@ -1,6 +1,5 @@
 # shellcheck shell=bash
 # Machines for `hearth serve`: webN is a network namespace with the address 10.0.0.N, a host name and a home directory.
-needs openssl
 private /etc
 mkdir -p /run/netns
 mount -t tmpfs tmpfs /run/netns
@@ -25,11 +24,11 @@ found_cluster() { # found_cluster WORDS: runs a block with the line for each mac
 }
 
 boot_member() { # boot_member NUMBER: starts the manual's line there
-  on "$1" hearth serve --join 10.0.0.1,10.0.0.2,10.0.0.3 --admin-token /etc/hearth/admin-token -m 64 -t 1 >>"$WORK/output.web$1" 2>&1 &
+  on "$1" hearth serve --join 10.0.0.1,10.0.0.2,10.0.0.3 -m 64 -t 1 >>"$WORK/output.web$1" 2>&1 &
 }
 
 three_members() {
-  install -D -m 600 <(openssl rand -hex 32) /etc/hearth/admin-token
+  hearth token --new
   for number in 1 2 3; do boot_member $number; done
   eventually on 1 hearth init
   on 1 hearth wait --safe --within 90s >/dev/null 2>&1
@@ -45,6 +44,13 @@ is_off() { [ -z "$(ip netns pids "web$1")" ]; }
 shares_keys() { # shares_keys PORT: a value that one machine stores is read at another
   prints STORED on 1 nc -N 127.0.0.1 "$1" < <(printf 'set shared 0 0 5\r\nvalue\r\n')
   prints value on 3 nc -N 127.0.0.1 "$1" < <(printf 'get shared\r\n')
+}
+
+copies_token() { # copies_token: runs the block that copies the token. The machines share /etc, so the copy gets another name
+  # shellcheck disable=SC2317,SC2329 # The block calls it.
+  ssh() { "${@:2}" --admin-token /etc/hearth/copied; }
+  run 'hearth token |'
+  cmp /etc/hearth/{admin-token,copied}
 }
 
 machine 1

@@ -49,6 +49,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Client {
     peer: Peer,
+    pub(crate) rights: Rights,
     state: AtomicU8,
     last_request_at: AtomicU32,
     /// When the last part of a long request or reply was transferred.
@@ -61,6 +62,15 @@ pub(crate) struct Client {
     close_reason: AtomicU8,
     /// The client's index in its worker's registry.
     slot: AtomicUsize,
+}
+
+/// What a client may do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Rights {
+    #[default]
+    All,
+    /// A write to a member's server would bypass the routers, so that the replicas of its key would differ.
+    Read,
 }
 
 /// The address that a client connected from.
@@ -136,6 +146,7 @@ impl Client {
     pub(crate) fn new(peer: Peer, number: i32, now: Seconds) -> Self {
         Self {
             peer,
+            rights: Rights::All,
             state: AtomicU8::new(State::Idle as u8),
             last_request_at: AtomicU32::new(now.0),
             last_progress_at: AtomicU32::new(now.0),

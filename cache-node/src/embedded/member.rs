@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use cluster_link::Keyring;
 use tokio::sync::oneshot;
 
 pub use crate::admin::Reports;
@@ -12,7 +13,7 @@ pub use crate::config::member::{MutualTls, ServerSettings};
 pub use crate::config::settings::{item_size, memory_limit};
 use crate::config::{Config, Detach, Invocation, container, parse_over};
 pub use crate::net::Link;
-use crate::net::{self, StartError};
+use crate::net::{self, MemberPort, StartError};
 use crate::store::{Item, Seconds, Store};
 
 /// The use of an item that a refill or a migration passes on to its copy. `None` if it is not in use.
@@ -110,10 +111,12 @@ pub fn take_share(config: &mut Config) -> Share {
     }
 }
 
-/// Starts the server, which leaves the signals to its caller. Clients can connect when this returns.
-pub fn start(config: Config, saved: SavedItems) -> Result<Started, StartError> {
+/// Starts the server, which leaves the signals to its caller. Clients can connect when this returns. Only holders of a key of
+/// `keyring` may change items.
+pub fn start(config: Config, saved: SavedItems, keyring: Arc<Keyring>) -> Result<Started, StartError> {
     let mut bound = net::bind(config, || Ok(()))?;
     let node = Arc::clone(&bound.node);
+    bound.member_port = Some(MemberPort::new(keyring, node.config.connections_max));
     if saved == SavedItems::Flush {
         let now = node.store.seconds(node.now());
         node.store.flush(now, now);

@@ -64,6 +64,7 @@ pub(crate) fn bind(
         addresses,
         admin_address,
         reports: None,
+        member_port: None,
         tcp,
         unix,
         admin,

@@ -58,6 +58,9 @@ where
         let node = Arc::clone(&bound.node);
         let stop = stop();
         let reports = (bound.reports.clone()).or_else(|| bound.admin.is_some().then(|| Reports::new(&node)));
+        if let Some(port) = &bound.member_port {
+            tokio::spawn(Arc::clone(port).sweep());
+        }
         let workers = start_workers(&mut { bound }, reports.as_ref(), started)?;
         let recorder = reports.as_ref().map(|reports| &*reports.recorder);
         tokio::spawn(forget(Arc::clone(&node)));
@@ -134,6 +137,7 @@ fn start_workers(
             index,
             node: Arc::clone(&bound.node),
             tcp,
+            member_port: bound.member_port.clone(),
             unix: unix.take(),
             inbox,
             inboxes: inboxes.clone(),

@@ -5,9 +5,11 @@ mod bind;
 mod connection;
 mod control;
 mod link;
+mod member_port;
 mod rounds;
 mod socket;
 mod strangers;
+mod wire;
 mod worker;
 
 use std::io;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 pub(crate) use bind::{bind, probe, raise_file_limit};
 pub(crate) use control::serve;
 pub use link::Link;
+pub(crate) use member_port::MemberPort;
 
 use crate::config::{Transport, UnixSocket};
 use crate::node::{Node, NodeError};
@@ -76,6 +79,8 @@ pub(crate) struct Bound {
     pub(crate) admin_address: Option<SocketAddr>,
     /// Set by a program that shows the node's figures itself.
     pub(crate) reports: Option<crate::admin::Reports>,
+    /// Set if the TCP listeners are those of a member.
+    pub(crate) member_port: Option<Arc<MemberPort>>,
     /// One set of listeners per worker.
     tcp: Vec<Vec<BoundListener>>,
     unix: Option<(std::os::unix::net::UnixListener, UnixSocket)>,

@@ -23,7 +23,9 @@ const UNSENT_BYTES_MIN: u32 = 32 << 10;
 
 /// A client's socket: a two-way byte stream over TCP, TLS or a Unix socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin {
-    const IS_ENCRYPTED: bool = false;
+    fn is_encrypted(&self) -> bool {
+        false
+    }
 
     /// Reads once into `room`, which must not be empty, or registers for a wake-up. Returns the number of
     /// bytes read, or 0 at the end of the stream.
@@ -217,7 +219,9 @@ at_once! {
 }
 
 impl Socket for CloseNotifyStream {
-    const IS_ENCRYPTED: bool = true;
+    fn is_encrypted(&self) -> bool {
+        true
+    }
 
     fn poll_drain(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(self).poll_flush(task)

@@ -12,11 +12,6 @@ use crate::config::Transport;
 const REFUSAL: &[u8] =
     b"SERVER_ERROR this server serves only its own machine; start it with -l ADDRESS, or with a password (-Y)\r\n";
 
-/// A client that connects to an address of its own machine gets that address as its source.
-pub(super) fn is_stranger(remote: IpAddr, local: IpAddr) -> bool {
-    !remote.to_canonical().is_loopback() && remote != local
-}
-
 /// Sends the reason and closes. The write is non-blocking and best effort.
 pub(super) fn refuse(stream: TcpStream, transport: Transport, remote: IpAddr) {
     // A scanner must not fill the log.

@@ -11,15 +11,17 @@ use std::sync::atomic::Ordering;
 use protocol::encode::response::TOO_MANY_CONNECTIONS;
 use socket_ring::Ring;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, info, warn};
 
 use super::connection::{self, ConnectionEnd};
+use super::member_port::{Greeted, MemberPort};
 use super::rounds::{Agenda, Registration, Rounds};
+use super::wire::Wire;
 use super::{BoundListener, Phase, strangers};
-use crate::clients::{Client, CloseReason, Peer, State};
+use crate::clients::{Client, CloseReason, Peer, Rights, State};
 use crate::clock::Stopwatch;
 use crate::config::{Audience, ClientCerts, OverLimit, Transport};
 use crate::node::Node;
@@ -29,6 +31,8 @@ use crate::watch::Event;
 /// An accepted connection that is being handed to a worker.
 pub(super) enum Accepted {
     Tcp(std::net::TcpStream, Peer, Transport),
+    /// At the port of a member. It counts against the limit of connections only once it has been greeted.
+    Member(std::net::TcpStream, Peer, Transport),
     Unix(std::os::unix::net::UnixStream, Peer),
 }
 
@@ -40,6 +44,7 @@ pub(super) struct Worker {
     pub(super) index: usize,
     pub(super) node: Arc<Node>,
     pub(super) tcp: Vec<BoundListener>,
+    pub(super) member_port: Option<Arc<MemberPort>>,
     pub(super) unix: Option<(std::os::unix::net::UnixListener, Arc<PathBuf>)>,
     pub(super) inbox: mpsc::Receiver<Accepted>,
     /// The queues through which new connections are handed to each worker, by worker index.
@@ -58,6 +63,7 @@ pub(super) struct Worker {
 struct Shared {
     index: usize,
     node: Arc<Node>,
+    member_port: Option<Arc<MemberPort>>,
     inboxes: Vec<mpsc::Sender<Accepted>>,
     stop: Arc<Notify>,
     retry_accept: Arc<Notify>,
@@ -75,6 +81,7 @@ impl Worker {
             index,
             node,
             tcp,
+            member_port,
             unix,
             inbox,
             inboxes,
@@ -86,6 +93,7 @@ impl Worker {
         let shared = Arc::new(Shared {
             index,
             node,
+            member_port,
             inboxes,
             stop,
             retry_accept,
@@ -190,8 +198,18 @@ async fn accept_tcp(listener: TcpListener, transport: Transport, shared: Arc<Sha
                     .or_else(|_unknown| listener.local_addr())
                     .unwrap_or(remote);
                 let peer = Peer::Tcp { remote, local };
-                if shared.node.config.audience == Audience::OwnMachine
-                    && strangers::is_stranger(remote.ip(), local.ip())
+                if shared.member_port.is_some() {
+                    if let Ok(stream) = stream.into_std() {
+                        let accepted = Accepted::Member(stream, peer, transport);
+                        match shared.less_loaded() {
+                            Some(inbox) => shared.hand_over(inbox, accepted),
+                            None => shared.take_in(accepted),
+                        }
+                    }
+                    // In a burst, a connection must get to show its key before later ones take its place.
+                    tokio::task::yield_now().await;
+                } else if shared.node.config.audience == Audience::OwnMachine
+                    && !service::listen::is_own_machine(remote.ip(), local.ip())
                 {
                     strangers::refuse(stream, transport, remote.ip());
                 } else if !shared.admit().await {
@@ -313,6 +331,13 @@ impl Shared {
 
     fn take_in(self: &Arc<Self>, accepted: Accepted) {
         let taken = match accepted {
+            Accepted::Member(stream, peer, transport) => {
+                if let Ok(stream) = TcpStream::from_std(stream) {
+                    self.node.workers[self.index].load.fetch_add(1, Ordering::Relaxed);
+                    tokio::spawn(Arc::clone(self).serve_member(stream, peer, transport));
+                }
+                return;
+            }
             Accepted::Tcp(stream, peer, transport) => {
                 TcpStream::from_std(stream).map(|stream| self.serve_tcp(stream, peer, transport))
             }
@@ -330,9 +355,34 @@ impl Shared {
         match transport {
             Transport::Plain => {
                 let seat = ConnectionGuard::take(self, peer, number_of(&stream));
-                self.agenda.admit(stream, Box::new(seat));
+                self.agenda.admit(Wire::Plain(stream), Box::new(seat));
             }
             Transport::Tls(kind) => self.serve_tls(stream, peer, kind),
+        }
+    }
+
+    /// The connection is part of the worker's load from the start, so that a burst of them is spread.
+    async fn serve_member(self: Arc<Self>, stream: TcpStream, peer: Peer, transport: Transport) {
+        let worker = &self.node.workers[self.index];
+        let certified = match (transport, &self.node.tls) {
+            (Transport::Tls(kind), Some(tls)) => tls.server_config(kind),
+            _ => None,
+        };
+        let greeted = match &self.member_port {
+            Some(port) => port.greet(stream, certified).await,
+            None => Ok(None),
+        };
+        worker.load.fetch_sub(1, Ordering::Relaxed);
+        match greeted {
+            Ok(Some(Greeted { wire, reader })) if !self.node.is_draining() && self.admit().await => {
+                let seat = ConnectionGuard::take_as(&self, peer, number_of(wire.tcp()), reader);
+                self.agenda.admit(wire, Box::new(seat));
+            }
+            Ok(_refused) => {}
+            Err(error) => {
+                worker.counters.tls_handshake_errors.add(1);
+                debug!(%peer, %error, "handshake failed");
+            }
         }
     }
 
@@ -340,7 +390,7 @@ impl Shared {
         let seat = ConnectionGuard::take(self, peer, number_of(&stream));
         let client = Arc::clone(&seat.client);
         let task = tokio::spawn(async move {
-            let ConnectionGuard { shared, client } = &seat;
+            let ConnectionGuard { shared, client, .. } = &seat;
             let end = connection::serve(stream, &shared.node, shared.index, client).await;
             seat.leave(&end);
         });
@@ -352,7 +402,7 @@ impl Shared {
         let client = Arc::clone(&seat.client);
         client.set_state(State::Greeting);
         let task = tokio::spawn(async move {
-            let ConnectionGuard { shared, client } = &seat;
+            let ConnectionGuard { shared, client, .. } = &seat;
             let counters = &shared.node.workers[shared.index].counters;
             let end = match tls_handshake(&shared.node, stream, kind).await {
                 Ok(stream) => connection::serve(stream, &shared.node, shared.index, client).await,
@@ -441,20 +491,31 @@ impl Drop for AcceptPause<'_> {
 struct ConnectionGuard {
     shared: Arc<Shared>,
     client: Arc<Client>,
+    _reader: Option<OwnedSemaphorePermit>,
 }
 
 impl ConnectionGuard {
     fn take(shared: &Arc<Shared>, peer: Peer, number: i32) -> Self {
+        Self::take_as(shared, peer, number, None)
+    }
+
+    /// With the place of a `reader`, the client may only read.
+    fn take_as(shared: &Arc<Shared>, peer: Peer, number: i32, reader: Option<OwnedSemaphorePermit>) -> Self {
         let now = shared.node.store.seconds(shared.node.now());
         shared.node.workers[shared.index]
             .load
             .fetch_add(1, Ordering::Relaxed);
-        let client = Arc::new(Client::new(peer, number, now));
+        let mut client = Client::new(peer, number, now);
+        if reader.is_some() {
+            client.rights = Rights::Read;
+        }
+        let client = Arc::new(client);
         shared.node.watchers.publish(&Event::Opened(&client));
         debug!(client = number, peer = %client.peer(), "client connected");
         Self {
             shared: Arc::clone(shared),
             client,
+            _reader: reader,
         }
     }
 }
@@ -480,7 +541,7 @@ impl Registration for ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let Self { shared, client } = self;
+        let Self { shared, client, .. } = self;
         let worker = &shared.node.workers[shared.index];
         let reason = client.close_reason();
         shared.node.watchers.publish(&Event::Closed(client, reason));

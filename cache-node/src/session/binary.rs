@@ -12,14 +12,15 @@ use tracing::{Level, enabled, trace, warn};
 
 use super::observe::{Action, report, too_large};
 use super::stream::StreamRequest;
-use super::{Next, ServeOutcome, ServeState};
+use super::{Next, ServeOutcome, ServeState, reads};
+use crate::clients::Rights;
 use crate::execute::{self, Arith, Context, Delete, Outcome, Put, Status};
 use crate::stats;
 use crate::store::{Item, Read};
 
 /// The state of a binary protocol connection.
 #[derive(Debug)]
-pub(super) struct BinarySession(Session<Exchange>);
+pub(super) struct BinarySession(Session<Exchange>, Rights);
 
 /// Logs a request's operation and key (`-vvv`), but never its value.
 #[inline]
@@ -34,8 +35,8 @@ fn log_request(client: i32, request: &Request<'_>) {
 }
 
 impl BinarySession {
-    pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
-        Self(Session::new(limits, must_log_in.then(Exchange::default)))
+    pub(super) fn new(limits: RequestLimits, must_log_in: bool, rights: Rights) -> Self {
+        Self(Session::new(limits, must_log_in.then(Exchange::default)), rights)
     }
 
     pub(super) const fn is_logged_in(&self) -> bool {
@@ -70,7 +71,8 @@ impl BinarySession {
             Step::Request { request, consumed } => {
                 log_request(cx.client, &request);
                 let before = out.len();
-                let may_ask = self.0.admits(request.tag);
+                let may_ask = self.0.admits(request.tag)
+                    && (self.1 == Rights::All || reads::has_binary(&request.command));
                 let ended = may_ask.then(|| self.answer(cx, &request, out));
                 if cx.must_wait() {
                     cx.replies.truncate(out, before);
@@ -89,7 +91,7 @@ impl BinarySession {
                 status,
                 outdated,
                 consumed,
-            } if self.0.admits(tag) => {
+            } if self.0.admits(tag) && (self.1 == Rights::All || outdated.is_none()) => {
                 run.at += consumed;
                 run.requests += 1;
                 cx.counters.protocol_errors.add(1);

@@ -4,6 +4,7 @@
 mod binary;
 mod detach;
 mod observe;
+mod reads;
 pub(crate) mod stream;
 mod text;
 
@@ -11,6 +12,7 @@ use bytes::BytesMut;
 use protocol::RequestLimits;
 use protocol::binary::MAGIC;
 
+use crate::clients::Rights;
 use crate::config::Protocol;
 use crate::execute::Context;
 use crate::node::Node;
@@ -23,7 +25,7 @@ mod tests;
 
 /// The protocol state of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Session(ClientProtocol);
+pub(crate) struct Session(ClientProtocol, Rights);
 
 /// The connection's protocol, fixed by its first byte.
 #[derive(Debug, Default)]
@@ -112,7 +114,7 @@ impl ServeState<'_> {
 impl ClientProtocol {
     /// Picks the protocol from the first byte. Returns `None` if that protocol is disabled.
     #[cold]
-    fn begin(cx: &Context<'_>, first: u8) -> Option<Self> {
+    fn begin(cx: &Context<'_>, first: u8, rights: Rights) -> Option<Self> {
         let config = &cx.node.config;
         let limits = RequestLimits {
             value_len_bytes: usize::try_from(config.item_size_max_bytes).unwrap_or(usize::MAX),
@@ -120,19 +122,25 @@ impl ClientProtocol {
         };
         let must_log_in = cx.node.users.is_some();
         match (config.protocol, first) {
-            (Protocol::Auto | Protocol::Binary, MAGIC) => {
-                Some(Self::Binary(binary::BinarySession::new(limits, must_log_in)))
-            }
+            (Protocol::Auto | Protocol::Binary, MAGIC) => Some(Self::Binary(binary::BinarySession::new(
+                limits,
+                must_log_in,
+                rights,
+            ))),
             (Protocol::Binary, _) => None,
             // With `-B ascii`, the text decoder rejects a binary frame itself.
             (Protocol::Auto | Protocol::Ascii, _) => {
-                Some(Self::Text(text::TextSession::new(limits, must_log_in)))
+                Some(Self::Text(text::TextSession::new(limits, must_log_in, rights)))
             }
         }
     }
 }
 
 impl Session {
+    pub(crate) const fn new(rights: Rights) -> Self {
+        Self(ClientProtocol::New, rights)
+    }
+
     /// Starts the streaming reply that [`Self::serve`] has asked for. On failure, writes an error and returns `None`.
     pub(crate) fn begin_stream<'n>(
         &mut self,
@@ -151,6 +159,7 @@ impl Session {
     /// just have asked for `missing` more bytes of it.
     pub(crate) fn detach(&self, input: &[u8], missing: usize) -> Option<Detached> {
         match &self.0 {
+            _ if self.1 == Rights::Read => None,
             ClientProtocol::Text(talk) if talk.is_logged_in() => detach::text(input, missing),
             ClientProtocol::Binary(talk) if talk.is_logged_in() => detach::binary(input, missing),
             ClientProtocol::New | ClientProtocol::Text(_) | ClientProtocol::Binary(_) => None,
@@ -182,7 +191,7 @@ impl Session {
         if matches!(self.0, ClientProtocol::New)
             && let Some(first) = input.first()
         {
-            match ClientProtocol::begin(cx, *first) {
+            match ClientProtocol::begin(cx, *first, self.1) {
                 Some(begun) => self.0 = begun,
                 None => {
                     cx.counters.protocol_closes.add(1);

@@ -64,6 +64,8 @@ pub enum How {
     TakeOver,
     /// No router in reach has a cluster. This needs `force`.
     Found,
+    /// The member stops waiting for the upgrade of machines that do not answer. This needs `force`.
+    Upgrade,
     #[default]
     #[serde(other)]
     Other,

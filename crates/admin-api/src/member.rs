@@ -23,6 +23,9 @@ pub struct Member {
     pub is_founding: bool,
     /// Whether the request had this member's token. Only `GET /member` tells.
     pub accepts_token: bool,
+    /// The file of the token that a lone member has created for itself. Only `GET /member` tells.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<String>,
     /// Whether its cluster has a router of 0.5.0 or older. No member then takes over from a lost coordinator by itself.
     pub has_earlier_release: bool,
     pub problems: Vec<Problem>,
@@ -50,15 +53,13 @@ pub struct Server {
     pub name: String,
     pub address: String,
     pub zone: String,
-    pub uses_tls: bool,
 }
 
 impl Server {
     /// The server as `hearth add` takes it.
     #[must_use]
     pub fn entry(&self) -> String {
-        let tls = if self.uses_tls { ":ascii:tls" } else { "" };
-        format!("{}={}{tls}@{}", self.name, self.address, self.zone)
+        format!("{}={}@{}", self.name, self.address, self.zone)
     }
 }
 
@@ -81,6 +82,7 @@ pub enum Code {
     MachineSilent,
     NoMember,
     TokenDiffers,
+    TokenRotating,
     PortClosed,
     NameTaken,
     AddressTaken,
@@ -91,6 +93,7 @@ pub enum Code {
     InMinority,
     ServesAlone,
     DiskFull,
+    UpgradeWaits,
     #[default]
     #[serde(other)]
     NotJoined,
@@ -105,6 +108,7 @@ impl Code {
             Self::MachineSilent => "machine_silent",
             Self::NoMember => "no_member",
             Self::TokenDiffers => "token_differs",
+            Self::TokenRotating => "token_rotating",
             Self::PortClosed => "port_closed",
             Self::NameTaken => "name_taken",
             Self::AddressTaken => "address_taken",
@@ -115,6 +119,7 @@ impl Code {
             Self::InMinority => "in_minority",
             Self::ServesAlone => "serves_alone",
             Self::DiskFull => "disk_full",
+            Self::UpgradeWaits => "upgrade_waits",
             Self::NotJoined => "not_joined",
         }
     }
@@ -153,4 +158,13 @@ impl Problem {
 pub struct Founded {
     /// The names of the servers that the new cluster has, or that are about to join it.
     pub servers: Vec<String>,
+}
+
+/// The answer to `POST /member/ticket`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ticket {
+    /// The address of the dashboard, for a browser on any machine that reaches it.
+    pub url: String,
+    pub valid_seconds: u64,
 }

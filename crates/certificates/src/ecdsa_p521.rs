@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
 /// The algorithms that verify signatures: ring's, plus P-521.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let ring = crate::ring_provider().signature_verification_algorithms;
+    let ring = cluster_link::ring_provider().signature_verification_algorithms;
     // In TLS 1.2 a signature scheme specifies only the digest. The key determines the curve.
     let mut mapping: Vec<_> = ring
         .mapping

@@ -15,7 +15,7 @@ mod accepting;
 
 use std::path::{Path, PathBuf};
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use service::secret_file;
@@ -74,16 +74,8 @@ pub fn provider() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: *ecdsa_p521::ALGORITHMS,
         key_provider: &ecdsa_p521::Keys,
-        ..ring_provider()
+        ..cluster_link::ring_provider()
     }
-}
-
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but aws-lc would slow each first build"
-)]
-fn ring_provider() -> CryptoProvider {
-    ring::default_provider()
 }
 
 /// Reads all certificates in a PEM file. Fails if there are none.

@@ -8,6 +8,8 @@ use std::time::Duration;
 pub enum Command {
     /// Show the cluster and its problems. Exit code 0 means that all is well
     Status(Target),
+    /// Print the address of the dashboard, with a read-only ticket for a browser on another machine
+    Dashboard(Target),
     /// Add servers, and wait until their items have migrated
     #[command(after_help = "Example: hearth add cache4=10.0.0.4:11211")]
     Add(Add),
@@ -41,6 +43,7 @@ impl Command {
     pub(crate) const fn target(&self) -> &Target {
         match self {
             Self::Status(target)
+            | Self::Dashboard(target)
             | Self::Top(Top { target, .. })
             | Self::Key(Key { target, .. })
             | Self::Delete(Delete { target, .. }) => target,
@@ -60,7 +63,7 @@ pub struct Target {
     /// Admin address of any router of the cluster [default: 127.0.0.1:9311]
     #[arg(long, env = "HEARTH_ROUTER", value_name = "HOST:PORT")]
     pub(crate) router: Option<String>,
-    /// File with the admin token of the router [default: /etc/hearth/admin-token, for a router on this machine]
+    /// File with the admin token of the router [default: /etc/hearth/admin-token, or that of a lone member]
     #[arg(
         long,
         env = "HEARTH_ADMIN_TOKEN_FILE",
@@ -71,6 +74,27 @@ pub struct Target {
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// Print the cluster's token, and create it if it is missing
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example: hearth token | ssh 10.0.0.2 hearth token --set")]
+pub struct TokenArgs {
+    /// Save the token that comes from the standard input
+    #[arg(long)]
+    pub(crate) set: bool,
+    /// Replace the token by a new one, and print nothing. Then copy it to all machines
+    #[arg(long, conflicts_with = "set")]
+    pub(crate) new: bool,
+    /// File with the token
+    #[arg(
+        long,
+        env = "HEARTH_ADMIN_TOKEN_FILE",
+        hide_env_values = true,
+        value_name = "FILE",
+        default_value = service::admin::USUAL_TOKEN
+    )]
+    pub(crate) admin_token: PathBuf,
 }
 
 /// The options of the commands that wait for a change.

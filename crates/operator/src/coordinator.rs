@@ -30,6 +30,13 @@ fn move_of_role(plan: &Promotion) -> Result<String, String> {
                 &format!("{former} hands the coordinator's role over to {name}."),
             ));
         }
+        How::Upgrade => {
+            let servers = plan.unreachable.join(", ");
+            let warning = "If such a machine runs 0.6.0 now or later, its clients can read stale values. Upgrade it before it starts.";
+            let facts =
+                format!("{name} waits for the upgrade of the machines of {servers}, which do not answer.");
+            return Ok(paragraph("", &facts) + &paragraph("Warning: ", warning));
+        }
         How::TakeOver => paragraph(
             "",
             &format!(

@@ -17,10 +17,11 @@ mod status;
 
 mod session;
 mod terminal;
+mod token_file;
 
 mod commands;
 
-pub use args::{Command, Init, Promote};
-pub use commands::{init, run, run_promote};
+pub use args::{Command, Init, Promote, TokenArgs};
+pub use commands::{init, run, run_promote, token};
 pub use session::get;
 pub use status::findings::findings;

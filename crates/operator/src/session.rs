@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_api::member::Member;
 use admin_api::refusal::{Code, Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use service::HttpFailure;
-use service::admin::Token;
 use service::admin::client::{RequestError, request_within};
+use service::admin::{OWN_TOKEN, Token};
 
 use crate::args::Target;
 use crate::text::{paragraph, printable_json};
@@ -23,8 +24,8 @@ const TOO_EARLY: u16 = 425;
 const TOO_EARLY_MAX: Duration = Duration::from_secs(40);
 /// The router that a command asks if none is named.
 const USUAL_ROUTER: &str = "127.0.0.1:9311";
-/// The token that a command sends to a router on this machine if none is named. The manual puts it there.
-const USUAL_TOKEN: &str = "/etc/hearth/admin-token";
+/// How long a command waits to learn whether its router is a lone member.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// Why a command failed, by what the user can do next.
@@ -73,20 +74,13 @@ impl Session {
             return Err(Failure::Input(why.to_owned()));
         }
         let token = target.admin_token.as_deref().map(Token::new).transpose();
-        let is_local = address
-            .parse::<SocketAddr>()
-            .is_ok_and(|address| address.ip().is_loopback());
-        let usual = || {
-            is_local
-                .then(|| Token::new(Path::new(USUAL_TOKEN)).ok())
-                .flatten()
-        };
         Ok(Self {
             address: address.to_owned(),
             is_named: named.is_some(),
             token: token
                 .map_err(|why| Failure::Input(why.to_string()))?
-                .or_else(usual),
+                .or_else(|| token_of_lone_member(address))
+                .or_else(Token::usual),
             is_json: target.json,
             has_bar: Cell::new(false),
         })
@@ -99,6 +93,10 @@ impl Session {
             is_named: true,
             ..self.clone()
         }
+    }
+
+    pub(crate) fn token_file(&self) -> Option<&Path> {
+        self.token.as_ref().map(Token::file)
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<Value, Failure> {
@@ -163,7 +161,6 @@ impl Session {
             RequestError::Io { source, .. } => {
                 return Failure::Unavailable(format!("the router at {address} is unreachable: {source}"));
             }
-            RequestError::Token(why) => return Failure::Input(why.to_string()),
             RequestError::Status { status, body, .. } => (status, body),
         };
         let refusal = serde_json::from_str::<Refusal>(&body)
@@ -173,10 +170,13 @@ impl Session {
         let is_routers = refusal.is_some();
         let why = refusal.map_or(body, |refusal| refusal.error);
         match status {
-            401 => Failure::Input(
-                "the router needs its token: add --admin-token FILE, or set HEARTH_ADMIN_TOKEN_FILE"
-                    .to_owned(),
-            ),
+            401 => Failure::Input(match self.token_file() {
+                None => "the router needs its token: run this as root or in the group hearth, add --admin-token FILE, or set HEARTH_ADMIN_TOKEN_FILE".to_owned(),
+                Some(file) => format!(
+                    "the router needs its token, and has not accepted that of {}: add --admin-token FILE. A router of 0.6.0 takes changes only from the `hearth` of its own release",
+                    file.display()
+                ),
+            }),
             404 if code == Some(Code::UnknownPath) => Failure::Failed(format!(
                 "the router at {address} is too old for this command: upgrade it"
             )),
@@ -250,6 +250,20 @@ impl Session {
             _ => Err(Failure::Input("nothing was changed".to_owned())),
         }
     }
+}
+
+/// The token that a lone member on this machine has created in its state directory, if this user may read it. Any program
+/// can listen there, so no file of another name is read.
+fn token_of_lone_member(address: &str) -> Option<Token> {
+    let is_loopback = address
+        .parse()
+        .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
+    if !is_loopback && !address.starts_with("localhost:") {
+        return None;
+    }
+    let answer = request_within(LOOKUP_TIMEOUT, "GET", address, "/member", "", None).ok()?;
+    let file = serde_json::from_str::<Member>(&answer).ok()?.token_file?;
+    Token::new(Some(Path::new(&file)).filter(|file| file.ends_with(OWN_TOKEN))?).ok()
 }
 
 /// Reads the parts of an answer that a command needs.

@@ -33,14 +33,16 @@ pub async fn connection(destination: &Server, tls: &Tls, timeout: Duration) -> i
 pub async fn stream(destination: &Server, tls: &Tls, time_limit: Duration) -> io::Result<Box<dyn Stream>> {
     let time_limit = destination.connect_timeout.min(time_limit);
     let open = async {
-        let mut stream: Box<dyn Stream> = match (&destination.address, &destination.tls) {
+        let mut stream: Box<dyn Stream> = match &destination.address {
             #[cfg(feature = "simulation")]
             _ if host::simulation::is_running() => Box::new(simulated(destination).await?),
-            (Address::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
-            (Address::Tcp(_), None) => Box::new(tcp_in_order(&destination.at, Some(time_limit)).await?),
-            (Address::Tcp(_), Some(how)) => {
-                let stream = tcp_in_order(&destination.at, Some(time_limit)).await?;
-                Box::new(tls.stream(how, destination.address.host(), stream).await?)
+            Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            Address::Tcp(_) => {
+                let socket = tcp_in_order(&destination.at, Some(time_limit)).await?;
+                match (tls.secure(destination.tls.as_ref(), destination.address.host(), socket)).await? {
+                    Ok(secured) => Box::new(secured),
+                    Err(plain) => Box::new(plain),
+                }
             }
         };
         tls.log_in(&mut stream, &destination.name).await?;

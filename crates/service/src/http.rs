@@ -12,6 +12,7 @@ use hyper::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::admin::Token;
 use crate::http_failure::failure;
 
 /// Maximum size of a response's body, in bytes. It fits thousands of records of the coordination store.
@@ -57,6 +58,7 @@ pub struct Connection {
     /// Reads and writes the socket. `None` once the connection has ended.
     driver: Option<Driver>,
     peer: SocketAddr,
+    bearer: Option<Token>,
 }
 
 /// An [`Answer`], with what a caller needs who asks again or reads on.
@@ -92,7 +94,13 @@ impl Connection {
             sender,
             driver: Some(Box::pin(driver)),
             peer,
+            bearer: None,
         })
+    }
+
+    /// Sends this token with each request.
+    pub(crate) fn with_bearer(self, bearer: Option<Token>) -> Self {
+        Self { bearer, ..self }
     }
 
     pub const fn peer(&self) -> SocketAddr {
@@ -115,7 +123,11 @@ impl Connection {
             .header(header::HOST, self.peer.to_string())
             .header(header::CONTENT_TYPE, kind)
             .header(header::CONTENT_LENGTH, request.body.len());
-        if let Some(authorization) = request.authorization {
+        let secret = self.bearer.as_ref().map(Token::secret).transpose();
+        let bearer = secret
+            .map_err(io::Error::other)?
+            .map(|secret| format!("Bearer {secret}"));
+        if let Some(authorization) = request.authorization.or(bearer.as_deref()) {
             head = head.header(header::AUTHORIZATION, authorization);
         }
         let message = head.body(request.body.to_owned()).map_err(io::Error::other)?;

@@ -25,3 +25,10 @@ pub fn or_ipv4<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T
         bound => bound,
     }
 }
+
+/// Whether a connection to `local` comes from this machine. A client that connects to an address of its own machine gets
+/// that address as its source.
+#[must_use]
+pub fn is_own_machine(remote: std::net::IpAddr, local: std::net::IpAddr) -> bool {
+    remote.to_canonical().is_loopback() || remote == local
+}

@@ -87,6 +87,11 @@ impl Members {
         })
     }
 
+    /// The token, if `address` is that of a member's server.
+    pub(super) fn token_for(&self, address: SocketAddr) -> Option<Token> {
+        (address.port() == self.server_port).then(|| self.token.clone())
+    }
+
     fn at(&self, number: usize, port: u16) -> SocketAddr {
         let host = u8::try_from(number + 1).unwrap_or(u8::MAX);
         SocketAddr::from(([127, self.network[0], self.network[1], host], port))

@@ -160,7 +160,12 @@ impl Cluster {
             replacements: HashMap::new(),
             routers: Vec::new(),
             members: spec.has_members().then(|| Members::new(logs)).transpose()?,
-            admin_token: spec.admin_token.as_deref().map(Token::new).transpose()?,
+            admin_token: spec
+                .admin_token
+                .as_deref()
+                .map(Token::new)
+                .transpose()?
+                .or_else(Token::usual),
             logs: logs.to_owned(),
             needs,
             access: Access::default(),
@@ -195,7 +200,12 @@ impl Cluster {
     #[must_use]
     pub(crate) fn endpoint(&self, address: SocketAddr) -> Endpoint {
         let written = self.written.get(&address);
-        self.access.to(address, written.map_or("", String::as_str))
+        let token = self
+            .members
+            .as_ref()
+            .and_then(|members| members.token_for(address));
+        let access = self.access.clone().with_token(token);
+        access.to(address, written.map_or("", String::as_str))
     }
 
     /// Resolves the address of a node or a router that runs elsewhere.

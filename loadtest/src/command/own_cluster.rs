@@ -32,7 +32,9 @@ pub(super) async fn examined(scenario: &Scenario, access: &Access) -> Result<Sce
         .as_deref()
         .map(Token::new)
         .transpose();
-    let token = token.map_err(|why| refuse(&why, Exit::BadInput))?;
+    let token = token
+        .map_err(|why| refuse(&why, Exit::BadInput))?
+        .or_else(Token::usual);
     find_addresses(&mut scenario.cluster, &router, access, token.as_ref())
         .await
         .map_err(|why| refuse(&why, Exit::RunError))?;

@@ -89,7 +89,7 @@ fn servers(args: &RecordArgs) -> Result<Vec<String>, String> {
 
 /// Resolves the addresses of the servers to record (`--nodes`) and of all `servers`.
 fn resolve(args: &RecordArgs, servers: &[String]) -> Result<(Vec<Observed>, Vec<Observed>), String> {
-    let access = args.access.load()?;
+    let access = args.access.load()?.with_token(args.running.token()?);
     let nodes = observe::resolve(&args.nodes, &access)?;
     let fleet = observe::resolve(servers, &access)?;
     if nodes.is_empty() || fleet.is_empty() {

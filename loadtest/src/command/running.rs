@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use admin_api::forecast::{Forecast, Pool};
+use service::admin::Token;
 
 const HEADING: &str = "A running cluster";
 
@@ -20,6 +21,16 @@ pub(super) struct RunningArgs {
 }
 
 impl RunningArgs {
+    fn token_file(&self) -> Option<PathBuf> {
+        (self.admin_token.clone()).or_else(|| std::env::var_os("HEARTH_ADMIN_TOKEN_FILE").map(PathBuf::from))
+    }
+
+    /// The token that opens the servers of members, if one is named or found.
+    pub(super) fn token(&self) -> Result<Option<Token>, String> {
+        let named = self.token_file().map(|file| Token::new(&file)).transpose();
+        Ok(named.map_err(|why| why.to_string())?.or_else(Token::usual))
+    }
+
     /// Returns the pool with its figures, or why there are none. `otherwise` says what the command can do without a
     /// cluster.
     pub(super) fn ask(&self, otherwise: &str) -> Result<Pool, String> {
@@ -33,9 +44,7 @@ impl RunningArgs {
             .router
             .clone()
             .or_else(|| std::env::var("HEARTH_ROUTER").ok());
-        let token = (self.admin_token.clone())
-            .or_else(|| std::env::var_os("HEARTH_ADMIN_TOKEN_FILE").map(PathBuf::from));
-        let answer = operator::get(router, token, "/cluster/forecast");
+        let answer = operator::get(router, self.token_file(), "/cluster/forecast");
         let answer = answer.map_err(|why| format!("{why}. {otherwise}"))?;
         let mut pools = serde_json::from_value::<Forecast>(answer)
             .unwrap_or_default()

@@ -1,14 +1,16 @@
-//! The paths that only a member has: `GET /member`, and `POST /member/init` for `hearth init`.
+//! The paths that only a member has: `GET /member`, `POST /member/init` for `hearth init`, and `POST /member/ticket` for
+//! `hearth dashboard`.
 
 use std::sync::Arc;
 
-use admin_api::member::Member;
+use admin_api::member::{Member, Stage, Ticket};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json};
 use serde::Deserialize;
-use service::admin::Sees;
+use servers::clock;
+use service::admin::{OWN_TOKEN, Sees, ticket};
 
 use super::body::Posted;
 use super::coordinator::to_its_end;
@@ -20,13 +22,29 @@ pub fn routes(membership: Arc<Membership>) -> axum::Router {
     axum::Router::new()
         .route("/member", get(member))
         .route("/member/init", post(init))
+        .route("/member/ticket", post(ticket))
         .with_state(membership)
 }
 
 async fn member(State(membership): State<Arc<Membership>>, Extension(sees): Extension<Sees>) -> Json<Member> {
     let mut member = membership.own();
     member.accepts_token = sees == Sees::WholeKeys;
+    let file = membership.token().map(|token| token.file());
+    let own = file.filter(|file| member.stage == Stage::Alone && file.ends_with(OWN_TOKEN));
+    member.token_file = own.and_then(|file| Some(std::path::absolute(file).ok()?.to_str()?.to_owned()));
     Json(member)
+}
+
+async fn ticket(State(membership): State<Arc<Membership>>) -> Json<Ticket> {
+    let ticket = (membership.token()).map(|token| ticket::issue(token.keyring(), clock::unix()));
+    Json(Ticket {
+        url: format!(
+            "http://{}/?ticket={}",
+            membership.own().admin,
+            ticket.unwrap_or_default()
+        ),
+        valid_seconds: ticket::LIFETIME.as_secs(),
+    })
 }
 
 #[derive(Debug, Default, Deserialize)]

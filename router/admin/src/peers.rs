@@ -1,7 +1,6 @@
 //! Asks the other routers of the cluster at their admin addresses.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::records::Router;
@@ -10,7 +9,6 @@ use serde_json::Value;
 use service::admin::{Token, client};
 
 use super::Admin;
-use control::role::Role;
 use control::shared::Shared;
 
 /// The most other routers that are asked for their figures.
@@ -23,7 +21,6 @@ pub(crate) struct Other {
     pub record: Router,
     pub has_session: bool,
     token: Option<Token>,
-    role: Option<Arc<Role>>,
     /// Whether `process` is from an outdated view, so that the router may have restarted since.
     is_outdated: bool,
 }
@@ -43,7 +40,6 @@ pub(crate) fn others(admin: &Admin) -> Vec<Other> {
         record: seen.record.clone(),
         has_session: view.is_alive(&seen.record),
         token: admin.token.clone(),
-        role: admin.shared.role.clone(),
         is_outdated: admin.shared.lacks_coordinator(),
     }));
     others.sort_by(|one, other| one.record.name.cmp(&other.record.name));
@@ -73,28 +69,21 @@ pub(crate) enum Unanswered {
     NoAddress,
     #[error(transparent)]
     Silent(#[from] client::RequestError),
-    #[error("{0}")]
-    Unproven(String),
     #[error("its admin address {0} leads to another process")]
     OtherProcess(SocketAddr),
 }
 
 impl Other {
-    /// Returns the router's admin address, once it is proven to be that of a member.
-    async fn address(&self, place: usize) -> Result<SocketAddr, Unanswered> {
+    fn address(&self, place: usize) -> Result<SocketAddr, Unanswered> {
         if place >= ASKED_MAX {
             return Err(Unanswered::TooMany);
         }
-        let address = self.record.addresses.admin.ok_or(Unanswered::NoAddress)?;
-        if let Some(role) = &self.role {
-            (role.expect_member_at(&address.to_string()).await).map_err(Unanswered::Unproven)?;
-        }
-        Ok(address)
+        self.record.addresses.admin.ok_or(Unanswered::NoAddress)
     }
 
     /// Returns the router's answer to `GET path`.
     async fn ask(&self, place: usize, path: &str) -> Result<Value, Unanswered> {
-        let address = self.address(place).await?;
+        let address = self.address(place)?;
         let body = client::send(
             TIMEOUT,
             "GET",
@@ -127,7 +116,7 @@ pub(crate) async fn ask_all(others: &[Other], path: &str) -> Vec<Result<Value, U
 /// Sends `POST path` to each router, whether or not it accepts that.
 pub(crate) async fn post_to_all(others: &[Other], path: &str, body: &str) {
     let posts = others.iter().enumerate().map(|(place, other)| async move {
-        let address = other.address(place).await.ok()?.to_string();
+        let address = other.address(place).ok()?.to_string();
         (client::send(TIMEOUT, "POST", &address, path, body, other.token.as_ref()).await).ok()
     });
     join_all(posts).await;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use servers::stream::Stream;
 use servers::tls::{ServerFiles, ServerTls, Tls};
 use servers::{clock, host_name};
+use service::admin::{Token, client};
 pub use service::http::Answer;
 use service::http::{Connection, Request, Response};
 use tokio::runtime::{self, Handle};
@@ -33,6 +33,8 @@ pub struct Servers {
     /// Index of the server that answered last.
     preferred: AtomicUsize,
     secured: Option<Secured>,
+    /// Set if the server is the admin port of a router.
+    token: Option<Token>,
     /// Open connections, each with the index of its server and the runtime that owns its socket.
     idle: Mutex<Vec<((usize, runtime::Id), Connection)>>,
     backoff: Mutex<Backoff>,
@@ -83,9 +85,18 @@ impl Servers {
             addresses,
             preferred: AtomicUsize::new(0),
             secured,
+            token: None,
             idle: Mutex::default(),
             backoff: Mutex::default(),
             failures: AtomicU64::new(0),
+        }
+    }
+
+    /// A client of the router with this admin address.
+    pub fn of_router(address: String, token: Option<Token>) -> Self {
+        Self {
+            token,
+            ..Self::new(vec![address], None)
         }
     }
 
@@ -216,18 +227,15 @@ impl Servers {
         let stream = timeout(REPLY_TIMEOUT, host_name::connect(address)).await??;
         stream.set_nodelay(true)?;
         let peer = *reached.insert(stream.peer_addr()?);
-        let stream: Box<dyn Stream> = match &self.secured {
-            None => Box::new(stream),
-            Some(Secured { tls, files }) => {
-                tls.prepare(files).map_err(io::Error::other)?;
-                let how = ServerTls {
-                    files: files.clone(),
-                    ..ServerTls::default()
-                };
-                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-                Box::new(tls.stream(&how, host, stream).await?)
-            }
+        let Some(Secured { tls, files }) = &self.secured else {
+            return timeout(REPLY_TIMEOUT, client::open(stream, self.token.as_ref())).await?;
         };
-        Connection::over(stream, peer).await
+        tls.prepare(files).map_err(io::Error::other)?;
+        let how = ServerTls {
+            files: files.clone(),
+            ..ServerTls::default()
+        };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        Connection::over(tls.stream(&how, host, stream).await?, peer).await
     }
 }

@@ -23,7 +23,6 @@ pub struct Peer {
 #[derive(Debug)]
 struct Client {
     servers: Servers,
-    token: Option<Token>,
     /// The digest of the term that this router follows. A coordinator of another term refuses the requests.
     term: Option<String>,
 }
@@ -32,9 +31,9 @@ impl Peer {
     /// A client for the store of the router with the admin address `address`. `token` authorises changes. `term`
     /// is the digest of the term that the caller follows.
     pub fn new(address: String, token: Option<Token>, term: Option<String>) -> Self {
-        let servers = Servers::new(vec![address], None);
+        let servers = Servers::of_router(address, token);
         Self {
-            client: Arc::new(Client { servers, token, term }),
+            client: Arc::new(Client { servers, term }),
             watches: Watches::default(),
         }
     }
@@ -42,15 +41,10 @@ impl Peer {
 
 impl Client {
     async fn ask(&self, question: Question<'_>) -> Result<Answer, StoreError> {
-        let secret = self.token.as_ref().map(Token::secret).transpose();
-        let secret = secret.map_err(|error| StoreError::Refused(format!("--admin-token: {error}")))?;
-        let authorization = secret.map(|secret| format!("Bearer {secret}"));
-        let authorization = authorization.as_deref();
         let separator = if question.path.contains('?') { '&' } else { '?' };
         let path = (self.term.as_ref()).map(|term| format!("{}{separator}term={term}", question.path));
         self.servers
             .ask(Question {
-                authorization,
                 path: path.as_deref().unwrap_or(question.path),
                 ..question
             })

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use decisions::role::Presence;
+use service::admin::{Audience, Token};
 use tokio::sync::watch;
 
 use super::{Coordinator, Options};
@@ -22,6 +23,15 @@ pub struct Host {
     pub local_admin: Option<SocketAddr>,
     /// The memory that the rest of the process needs.
     pub other_bytes: u64,
+}
+
+/// What a member shows to the others.
+#[derive(Debug, Clone)]
+pub struct MemberSecrets {
+    /// The member's router and server share its keys.
+    pub token: Token,
+    pub uses_certificates: bool,
+    pub audience: Audience,
 }
 
 impl Options {

@@ -19,11 +19,12 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser};
 use coordination::records::OnPartition;
 pub use coordinator::Coordinator;
-pub use member::Host;
+pub use member::{Host, MemberSecrets};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use servers::server::{FailureReply, SetErrors};
-use servers::tls::{ClientFiles, ServerFiles, Tls, TlsError};
+use servers::tls::{ClientFiles, MemberLink, ServerFiles, ServerTls, Tls, TlsError, Verification};
+use service::admin::{Holder, Token, TokenError};
 use service::amount;
 pub use values::ClientPort;
 use values::{
@@ -881,6 +882,8 @@ pub struct Options {
     #[arg(skip)]
     pub host: Option<Host>,
     #[arg(skip)]
+    pub secrets: Option<MemberSecrets>,
+    #[arg(skip)]
     pub state_source: StateSource,
     /// Whether the configuration in the state directory may stand in for a file that has an error.
     #[arg(skip = true)]
@@ -993,6 +996,31 @@ impl From<GetErrors> for FailureReply {
 }
 
 impl Options {
+    /// The token of a member, or that of `--admin-token`.
+    pub(crate) fn token(&self) -> Result<Option<Token>, TokenError> {
+        match &self.secrets {
+            Some(secrets) => Ok(Some(secrets.token.clone())),
+            None => (self
+                .admin_token
+                .as_deref()
+                .map(|file| Token::of(Holder::Router, file)))
+            .transpose(),
+        }
+    }
+
+    /// The TLS to servers, unless their pool says otherwise.
+    pub(crate) fn server_tls(&self, tls: &Tls) -> ServerTls {
+        ServerTls {
+            name: self.tls_server_name.clone(),
+            verify: if self.tls_insecure_skip_verify {
+                Verification::Nothing
+            } else {
+                Verification::Identity
+            },
+            files: tls.server_files(),
+        }
+    }
+
     /// Reads the certificates, the keys and the login that the options name.
     pub(crate) fn load_tls(&self) -> Result<Tls, TlsError> {
         let clients = ClientFiles {
@@ -1007,6 +1035,12 @@ impl Options {
             key: self.tls_upstream_key.clone().or_else(|| self.tls_key.clone()),
         };
         let tls = Tls::new(clients, servers)?;
+        if let Some(secrets) = &self.secrets {
+            tls.use_link(MemberLink {
+                token: secrets.token.clone(),
+                certificates: secrets.uses_certificates.then(|| self.server_tls(&tls)),
+            });
+        }
         if let Some(file) = &self.server_login {
             let login = servers::login::Login::read(file);
             tls.use_login(login.map_err(|error| TlsError::Login(file.clone(), error))?);

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 pub use decisions::role::Security;
 pub use servers::stream::Stream;
 
+pub use crate::args::MemberSecrets;
 use crate::args::{Host, Options, hints};
 use crate::startup;
 use crate::startup::running::{Running, Signals};

@@ -27,7 +27,7 @@ use background::Background;
 use coordination::records::Addresses;
 use host::disk::Disk;
 use running::{Running, Signals, Stop, Vital};
-use service::admin::{Access, Token};
+use service::admin::Access;
 use tracing::{info, warn};
 
 use crate::args::{Options, warnings};
@@ -70,7 +70,12 @@ pub(crate) fn start(
     own_address::check(&options, &checked.config)?;
 
     let access = Access {
-        token: options.admin_token.as_deref().map(Token::new).transpose()?,
+        token: options.token()?,
+        audience: options
+            .secrets
+            .as_ref()
+            .map(|secrets| secrets.audience)
+            .unwrap_or_default(),
         hosts: options.admin_host.clone(),
     };
     if let Some(predecessor) = &options.take_over {

@@ -9,7 +9,7 @@ use invalidation::OwnKeys;
 use protocol::RequestLimits;
 use servers::clock;
 use servers::server::FailureReply;
-use servers::tls::{ServerTls, Tls, Verification};
+use servers::tls::Tls;
 
 use crate::args::{FlushPolicy, Options, ProtectDatabase};
 use proxy::database::{self, Database, DatabaseError};
@@ -139,15 +139,7 @@ fn defaults(options: &Options, tls: &Tls) -> Defaults {
         },
         zone: options.zone.clone(),
         connections: options.connections_per_server,
-        tls: ServerTls {
-            name: options.tls_server_name.clone(),
-            verify: if options.tls_insecure_skip_verify {
-                Verification::Nothing
-            } else {
-                Verification::Identity
-            },
-            files: tls.server_files(),
-        },
+        tls: options.server_tls(tls),
         route_prefix: options.route_prefix.clone(),
         unknown_prefix: if options.send_invalid_route_to_default {
             UnknownPrefix::OfTheDefault

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use host::disk::Disk;
-use service::admin::Token;
 use tracing::{error, info, warn};
 
 use super::default_state::{self, DefaultState, Places};
@@ -29,10 +28,7 @@ pub(super) fn choose(options: &mut Options, sockets: &Inherited) -> Option<Defau
     };
     let inherited = (options.take_over.as_deref())
         .and_then(|predecessor| {
-            let token = options
-                .admin_token
-                .as_deref()
-                .and_then(|file| Token::new(file).ok());
+            let token = options.token().ok().flatten();
             takeover::state_of(predecessor, token.as_ref())
         })
         .and_then(|(path, id)| default_state::is_directory_of(&path, &id).then_some(path));

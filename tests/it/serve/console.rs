@@ -179,7 +179,7 @@ fn prometheus_needs_one_target_for_each_machine_and_finds_nothing_wrong_with_a_b
     }
     let site = Site::warm(&[2, 3, 4]);
     site.status_says(2, 0, &["any one machine may stop now"]);
-    reread_many_keys(site.server(2));
+    reread_many_keys(site.linked(2));
     // Most gets arrive at web2, and the clients of web4 mostly miss.
     let mut readers = Vec::from_iter((0..4).map(|_| (site.client(2), keys("key", KEYS))));
     readers.push((site.client(3), keys("key", KEYS)));
@@ -281,7 +281,7 @@ fn no_client_is_blamed_when_a_joining_machine_is_emptied() {
         }
 
         // A router that has seen this flush has also seen the earlier ones.
-        assert_eq!(Client::connect(site.server(3)).ask("flush_all"), "OK");
+        assert_eq!(Client::connect(site.linked(3)).ask("flush_all"), "OK");
         for at in [2, 4, 5] {
             let events = eventually(TIMEOUT, "the flush is an event", || {
                 let events = json(&site, at, "/misses")["events"].to_string();

@@ -148,7 +148,7 @@ fn a_server_that_stops_before_its_router_saves_each_acknowledged_write() {
                 .then_some(())
                 .ok_or_else(String::new)
         });
-        Client::connect(site.server(1)).send("shutdown\r\n");
+        Client::connect(site.linked(1)).send("shutdown\r\n");
         site.running.remove(&1).expect("it runs").wait(TIMEOUT);
         is_over.store(true, Relaxed);
     });

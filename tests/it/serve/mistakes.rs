@@ -7,10 +7,10 @@ use super::site::{Site, run};
 #[test]
 fn a_wrong_token_name_or_number_of_replicas_is_named_and_changes_nothing() {
     let mut site = Site::warm(&[2, 3]);
-    fs::write(site.path("wrong"), "fedcba9876543210").expect("written");
+    fs::write(site.path("wrong"), "fedcba9876543210".repeat(2)).expect("written");
     let token = format!("--admin-token {}", site.path("wrong"));
     site.boot(&[(4, &token), (5, "--name web3"), (6, "--no-server --copies 3")]);
-    site.status_says(4, 1, &["another admin token", "Copy one token file"]);
+    site.status_says(4, 1, &["another admin token", "hearth token --set"]);
     let (code, said) = run(&super::site::words(&format!(
         "init --router {} {token}",
         site.admin(4)

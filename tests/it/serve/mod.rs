@@ -1,10 +1,12 @@
 //! `hearth serve`: the same line on each machine makes a cluster, whose membership follows the machines.
 
 mod abandoned;
+mod closed;
 mod console;
 mod defaults;
 mod forecasts;
 mod healing;
+mod link;
 mod local_calls;
 mod membership;
 mod mistakes;
@@ -13,4 +15,6 @@ mod resends;
 mod restarts;
 mod site;
 mod staged;
+mod tokens;
+mod upgrade;
 mod upkeep;

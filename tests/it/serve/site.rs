@@ -15,6 +15,7 @@ use tests::process::{Process, Program};
 use tests::{eventually, ports};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 pub(super) const KEYS: usize = 200;
 
 /// Runs a command of `hearth`. Returns its exit code, and all its output in one line.
@@ -84,7 +85,7 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new(join: &[u8]) -> Self {
         let directory = TempDir::new().expect("a scratch folder");
-        fs::write(directory.path().join("token"), "0123456789abcdef\n").expect("written");
+        fs::write(directory.path().join("token"), TOKEN).expect("written");
         Self {
             directory,
             join: join.to_vec(),
@@ -125,6 +126,11 @@ impl Site {
 
     pub(super) fn server(&self, number: u8) -> SocketAddr {
         ([127, 0, 0, number], self.server_port).into()
+    }
+
+    /// An address for one connection that reaches a server as another member does.
+    pub(super) fn linked(&self, number: u8) -> SocketAddr {
+        super::link::relay(self.server(number), TOKEN)
     }
 
     /// The command line of a machine. Later options override earlier ones. Long timeouts suit a busy machine.

@@ -122,7 +122,7 @@ fn abandon_set(site: &Site, key: &str, value: &str) {
     let step = format!("prepare {id} 0\r\nset {key} 0 0 {}\r\n{value}\r\n", value.len());
     let request = format!("ms hearth.turn.{key} {} ME T-1 F1213355091\r\n{step}", step.len());
     for number in site.running.keys() {
-        let answer = Client::connect(site.server(*number)).ask(&request);
+        let answer = Client::connect(site.linked(*number)).ask(&request);
         assert!(answer.starts_with("VA 8 Os"), "{answer}");
     }
 }

@@ -2,11 +2,7 @@
 # shellcheck source=tests/recipes/machines.sh
 . "$ROOT/tests/recipes/machines.sh"
 needs groupadd
-run 'openssl rand'
-# The machines share /etc here, so the copy gets another name.
-ssh() { sh -c "${2/admin-token/copied}"; }
-run 'ssh 10.0.0.2'
-cmp /etc/hearth/{admin-token,copied}
+copies_token
 prints '^hearth 640 hearth 640 $' stat -c '%G %a' /etc/hearth/{admin-token,copied}
 
 elsewhere 'systemctl enable' tests/containers/units.py
@@ -17,4 +13,5 @@ run 'hearth init' 's/^hearth/on 1 &/'
 shares_keys 11211
 prints 'usable capacity 1.50? GiB' on 3 hearth status
 prints '<html' on 2 curl -fsS http://127.0.0.1:9311/
-prints '<html' on 2 curl -fsS http://10.0.0.1:9311/
+prints 'hearth dashboard' on 2 curl -sS http://10.0.0.1:9311/
+prints '<html' on 2 curl -fsSL -b '' "$(on 1 hearth dashboard 2>/dev/null)"

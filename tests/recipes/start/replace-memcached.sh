@@ -10,7 +10,7 @@ has_keys 11213
 
 # shellcheck source=tests/recipes/machines.sh
 . "$ROOT/tests/recipes/machines.sh"
-install -D -m 600 <(openssl rand -hex 32) /etc/hearth/admin-token
+hearth token --new
 on 1 hearth cache-node &
 eventually on 1 nc -z 127.0.0.1 11211
 found_cluster 'hearth serve'

@@ -23,6 +23,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::socket::Socket;
+use super::wire::Wire;
 use crate::clients::{
     Client, CloseReason, ConnectionMemory, Demand, Input, OwnInput, ParkedBuffers, PartSize,
     REPLIES_HIGH_BYTES, REPLIES_LOW_BYTES, ReplyLimit, SOCKET_BYTES_MIN, SocketShare, State, Ticket,
@@ -66,7 +67,7 @@ where
         counters: &node.workers[worker].counters,
         client: Arc::clone(client),
         latency: &node.workers[worker].latency,
-        session: Session::default(),
+        session: Session::new(client.rights),
         feed: None,
         is_kept: false,
         is_bulky: false,
@@ -203,21 +204,22 @@ impl<S: Socket> Future for Connection<'_, S> {
 }
 
 /// The steps of a round: one batch of io_uring reads and writes for several connections.
-impl Connection<'_, TcpStream> {
-    pub(super) const fn socket(&self) -> &TcpStream {
-        &self.stream
+impl Connection<'_, Wire> {
+    #[inline]
+    pub(super) fn socket(&self) -> &TcpStream {
+        self.stream.tcp()
     }
 
     /// Whether the connection only waits for new requests, and its last ones were short.
     #[inline]
     pub(super) fn awaits_short_requests(&self) -> bool {
-        self.doing == AfterFlush::Reading && !self.is_kept && !self.is_bulky
+        self.doing == AfterFlush::Reading && !self.is_kept && !self.is_bulky && self.stream.is_at_rest()
     }
 
     /// Executes the requests that a batched read of up to `ROUND_READ_BYTES` has returned.
     ///
-    /// If this appends to `replies`, the caller must send and count them before it uses the connection again,
-    /// or else call [`Self::note_short_send`].
+    /// If this appends to `replies`, the caller must send them before it uses the connection again, and then call
+    /// [`Self::note_whole_send`] or [`Self::note_short_send`].
     #[inline]
     pub(super) fn serve_received(
         &mut self,
@@ -226,11 +228,17 @@ impl Connection<'_, TcpStream> {
         replies: &mut Vec<u8>,
     ) -> Poll<ConnectionEnd> {
         self.with_buffers(|this, scratch| {
-            scratch.input.append(received);
+            match &mut this.stream {
+                Wire::Plain(_) => scratch.input.append(received),
+                Wire::Linked(linked) => {
+                    let bytes = linked.decrypt(received, scratch.input.room())?;
+                    scratch.input.filled(bytes);
+                }
+            }
             if received.len() < ROUND_READ_BYTES {
                 // A short read has emptied the socket. Clear tokio's readiness flag, so that it waits for new
                 // input.
-                let always = this.stream.try_io(Interest::READABLE, || {
+                let always = this.socket().try_io(Interest::READABLE, || {
                     Err::<(), _>(io::ErrorKind::WouldBlock.into())
                 });
                 // Skip the error's destructor: it has no memory to free, and would cost a call per request.
@@ -244,6 +252,9 @@ impl Connection<'_, TcpStream> {
                     scratch.input.filled(more);
                 }
             }
+            if scratch.input.is_empty() {
+                return this.advance(task, scratch);
+            }
             this.counters.bytes_read.add(scratch.input.len() as u64);
             this.execute(scratch);
             let is_done = this.doing == AfterFlush::Reading
@@ -253,13 +264,35 @@ impl Connection<'_, TcpStream> {
                 this.send(task, scratch)?;
                 return this.advance(task, scratch);
             }
-            replies.extend_from_slice(&scratch.output);
+            match &mut this.stream {
+                Wire::Plain(_) => replies.extend_from_slice(&scratch.output),
+                Wire::Linked(linked) => {
+                    linked.encrypt(&scratch.output, replies)?;
+                    this.counters.bytes_written.add(scratch.output.len() as u64);
+                }
+            }
             this.burst_requests = 0;
-            if this.stream.poll_read_ready(task).is_ready() {
+            if this.socket().poll_read_ready(task).is_ready() || this.has_buffered_input() {
                 task.waker().wake_by_ref();
             }
             Poll::Pending
         })
+    }
+
+    /// Whether a long read has left input beneath the session. No event of the socket would announce that.
+    #[inline]
+    fn has_buffered_input(&self) -> bool {
+        self.is_bulky && self.stream.is_encrypted()
+    }
+
+    /// Handles a batched send that has written all its `bytes`. Returns how many of them the caller must count.
+    #[inline]
+    pub(super) fn note_whole_send(&mut self, bytes: usize) -> usize {
+        let Wire::Linked(linked) = &mut self.stream else {
+            return bytes;
+        };
+        linked.note_sent(bytes);
+        0
     }
 
     /// Handles a batched send that failed or wrote only part of `replies`. The connection keeps the unsent
@@ -276,6 +309,10 @@ impl Connection<'_, TcpStream> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             Err(error) => return Poll::Ready(ConnectionEnd::Broken(error)),
         };
+        if let Wire::Linked(linked) = &mut self.stream {
+            linked.note_sent(written);
+            return self.with_buffers(|this, scratch| this.advance(task, scratch));
+        }
         self.counters.bytes_written.add(written as u64);
         self.with_buffers(|this, scratch| {
             scratch.output.extend_from_slice(replies);
@@ -680,7 +717,7 @@ impl<S: Socket> Connection<'_, S> {
         } = scratch;
         // Items from flash have their room already. Those that are not answered now would be read again.
         let is_short = self.node.connection_memory.is_short() && self.doing != AfterFlush::Fetching;
-        replies.is_encrypted = S::IS_ENCRYPTED;
+        replies.is_encrypted = self.stream.is_encrypted();
         replies.set(if is_short {
             REPLIES_LOW_BYTES
         } else {

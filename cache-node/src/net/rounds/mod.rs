@@ -1,4 +1,4 @@
-//! One task that serves all plain TCP connections of a worker, in rounds.
+//! One task that serves all TCP connections of a worker but those of TLS clients, in rounds.
 //!
 //! ```text
 //! connections that were woken ─▶ receive for all ─▶ execute each one's requests ─▶ send for all
@@ -20,9 +20,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use arrayvec::ArrayVec;
 use parking_lot::Mutex;
 use socket_ring::{Ring, TRANSFERS_MAX};
-use tokio::net::TcpStream;
 
 use super::connection::{self, Connection, ConnectionEnd, ROUND_READ_BYTES};
+use super::wire::Wire;
 use crate::clients::Client;
 use crate::node::Node;
 
@@ -40,7 +40,7 @@ pub(super) struct Agenda(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    arrived: Vec<(TcpStream, Box<dyn Registration>)>,
+    arrived: Vec<(Wire, Box<dyn Registration>)>,
     woken: Vec<Arc<SeatWaker>>,
     /// The waker of the task that serves the connections, while that task is idle.
     task: Option<Waker>,
@@ -48,7 +48,7 @@ struct Waiting {
 
 impl Agenda {
     /// Adds a new connection.
-    pub(super) fn admit(&self, stream: TcpStream, registration: Box<dyn Registration>) {
+    pub(super) fn admit(&self, stream: Wire, registration: Box<dyn Registration>) {
         self.add(|waiting| waiting.arrived.push((stream, registration)));
     }
 
@@ -105,7 +105,7 @@ impl Wake for SeatWaker {
 }
 
 struct Seat<'n> {
-    connection: Connection<'n, TcpStream>,
+    connection: Connection<'n, Wire>,
     registration: Box<dyn Registration>,
     own: Arc<SeatWaker>,
     /// The `own` field converted to a `Waker`.
@@ -150,7 +150,7 @@ impl<'n> Seats<'n> {
     fn run(
         &mut self,
         number: usize,
-        step: impl FnOnce(&mut Connection<'n, TcpStream>, &mut Context<'_>) -> Poll<ConnectionEnd>,
+        step: impl FnOnce(&mut Connection<'n, Wire>, &mut Context<'_>) -> Poll<ConnectionEnd>,
     ) {
         let Some(seat) = &mut self.seats[number] else {
             return;
@@ -187,7 +187,7 @@ impl<'n> Seats<'n> {
 /// competing for the same sets of the CPU's cache.
 const ROOM_BYTES: usize = ROUND_READ_BYTES + 64;
 
-/// The state of the task that serves all plain TCP connections of a worker, in batches called rounds.
+/// The state of the task that serves all TCP connections of a worker but those of TLS clients, in batches called rounds.
 pub(super) struct Rounds<'n> {
     node: &'n Node,
     worker: usize,
@@ -263,7 +263,7 @@ impl<'n> Rounds<'n> {
         self.round(&round);
     }
 
-    fn seat(&mut self, stream: TcpStream, registration: Box<dyn Registration>) {
+    fn seat(&mut self, stream: Wire, registration: Box<dyn Registration>) {
         let Seats { seats, free } = &mut self.seats;
         let number = free.pop().unwrap_or_else(|| {
             seats.push(None);
@@ -348,7 +348,9 @@ impl<'n> Rounds<'n> {
         let mut whole_bytes = 0;
         for (index, (number, range)) in answered.iter().enumerate() {
             if sent.bytes(index) == Some(range.len()) {
-                whole_bytes += range.len();
+                if let Some(seat) = &mut seats.seats[*number] {
+                    whole_bytes += seat.connection.note_whole_send(range.len());
+                }
             } else {
                 seats.run(*number, |connection, task| {
                     connection.note_short_send(task, &replies[range.clone()], sent.of(index))

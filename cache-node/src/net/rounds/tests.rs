@@ -59,7 +59,8 @@ impl Server {
             .into_iter()
             .for_each(Result::unwrap);
         let client = Arc::new(Client::new(Peer::Tcp { remote, local }, 9, Seconds(0)));
-        self.agenda.admit(served, Box::new(Arc::clone(&client)));
+        self.agenda
+            .admit(super::Wire::Plain(served), Box::new(Arc::clone(&client)));
         (stream, client)
     }
 }

@@ -21,7 +21,8 @@ use self::classic::{arith_of, put_of, status_line};
 use self::retrieve::{GetBatch, Retrieved, one_by_one, single};
 use super::observe::{Action, report, too_large};
 use super::stream::{Handover, StreamRequest};
-use super::{Next, ServeOutcome, ServeState};
+use super::{Next, ServeOutcome, ServeState, reads};
+use crate::clients::Rights;
 use crate::execute::{self, Context, Delete, Outcome, Status};
 use crate::fencing::{Gate, Registration};
 use crate::store::Read;
@@ -34,6 +35,7 @@ pub(super) struct TextSession {
     keys_answered: usize,
     /// Whether the client still has to authenticate.
     must_log_in: bool,
+    rights: Rights,
     /// The connection's entry in the registry of router connections. Its first `hearth` command creates it.
     registration: Option<Box<Registration>>,
     /// A parsed `hearth` command and the length of its line. It is executed after the current batch of requests.
@@ -42,11 +44,12 @@ pub(super) struct TextSession {
 }
 
 impl TextSession {
-    pub(super) fn new(limits: RequestLimits, must_log_in: bool) -> Self {
+    pub(super) fn new(limits: RequestLimits, must_log_in: bool, rights: Rights) -> Self {
         Self {
             decoder: RequestDecoder::new(limits),
             keys_answered: 0,
             must_log_in,
+            rights,
             registration: None,
             command: None,
             selection: None,
@@ -248,6 +251,18 @@ impl TextSession {
         out: &mut BytesMut,
     ) -> Option<Next> {
         match step {
+            Step::Request { request, consumed }
+                if self.rights == Rights::Read && !reads::has_text(request) =>
+            {
+                run.at += consumed;
+                if !request.noreply() {
+                    out.extend_from_slice(reads::REFUSAL);
+                }
+            }
+            Step::Oversized { consumed, .. } if self.rights == Rights::Read => {
+                run.at += consumed;
+                return None;
+            }
             Step::Request {
                 request: Request::Get(get),
                 consumed,
@@ -281,6 +296,7 @@ impl TextSession {
                 let line = &run.input[run.at..][..*consumed];
                 run.at += consumed;
                 if *error == ProtocolError::UnknownCommand
+                    && self.rights == Rights::All
                     && let Some(command) = hearth::Command::parse(line)
                 {
                     self.command = Some(Box::new((command, line.len())));

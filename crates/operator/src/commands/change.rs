@@ -222,7 +222,8 @@ fn edit(
         text += &paragraph("", &said);
     }
     let moves_role = Vec::from_iter(coordinator_note(&change, &preview));
-    let notes = [moves_role, accepted.notes, change.notes].concat();
+    let keeps_token = Vec::from_iter(members.token_note().filter(|_| !free.is_empty()));
+    let notes = [moves_role, keeps_token, accepted.notes, change.notes].concat();
     text.extend(notes.iter().map(|note| paragraph("Note: ", &sentence(note))));
     result["preview"] = previewed["pools"].clone();
     result["may_switch_off"] = json!(Vec::from_iter(free.iter().map(|(_, address)| address)));

@@ -72,6 +72,13 @@ impl Members {
         .collect()
     }
 
+    /// What the operator must know about a machine that has left.
+    pub(super) fn token_note(&self) -> Option<String> {
+        let note =
+            "a retired machine still has the token. Erase it there, or rotate it with `hearth token --new`";
+        self.0.as_ref().map(|_| note.to_owned())
+    }
+
     pub(super) fn retirement(&self, preview: &Preview) -> Retirement {
         let Some(cluster) = &self.0 else {
             return Retirement::default();

@@ -1,10 +1,12 @@
 //! Carries out the commands: asks the router, and prints what the modules below make of its answers.
 
 mod change;
+mod dashboard;
 mod init;
 mod keys;
 mod members;
 mod promote;
+mod token;
 mod wait;
 mod watch;
 
@@ -12,7 +14,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::args::{Command, Init, Promote, Target};
+use crate::args::{Command, Init, Promote, Target, TokenArgs};
 use crate::session::{Failure, Session};
 use crate::text::{paragraph, printable_json};
 
@@ -36,6 +38,20 @@ pub fn init(args: &Init) -> ExitCode {
     })
 }
 
+/// Runs `hearth token`, with the exit codes of [`run`].
+pub fn token(args: &TokenArgs) -> ExitCode {
+    token::token(args).map_or_else(|failure| report(&failure), |()| ExitCode::SUCCESS)
+}
+
+fn report(failure: &Failure) -> ExitCode {
+    eprint!("{}", paragraph("hearth: ", &failure.to_string()));
+    ExitCode::from(if matches!(failure, Failure::Input(_)) {
+        2
+    } else {
+        1
+    })
+}
+
 fn run_at(target: &Target, command: impl FnOnce(&Session) -> Result<ExitCode, Failure>) -> ExitCode {
     let outcome = Session::new(target).and_then(|session| {
         let outcome = command(&session);
@@ -43,7 +59,7 @@ fn run_at(target: &Target, command: impl FnOnce(&Session) -> Result<ExitCode, Fa
         outcome
     });
     outcome.unwrap_or_else(|failure| {
-        eprint!("{}", paragraph("hearth: ", &failure.to_string()));
+        let code = report(&failure);
         if target.json {
             let mut result = match &failure {
                 Failure::Incomplete { result, .. } => (**result).clone(),
@@ -52,17 +68,14 @@ fn run_at(target: &Target, command: impl FnOnce(&Session) -> Result<ExitCode, Fa
             result["error"] = json!(failure.to_string());
             let _ = service::print(&printable_json(&format!("{result:#}\n")));
         }
-        ExitCode::from(if matches!(failure, Failure::Input(_)) {
-            2
-        } else {
-            1
-        })
+        code
     })
 }
 
 fn carry_out(session: &Session, command: &Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Status(_) => return watch::status(session),
+        Command::Dashboard(_) => dashboard::dashboard(session),
         Command::Top(args) => watch::top(session, args),
         Command::Add(args) => change::add(session, args),
         Command::Remove(args) => change::remove(session, args),

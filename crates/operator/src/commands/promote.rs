@@ -31,13 +31,18 @@ pub(super) fn promote(session: &Session, args: &Promote) -> Result<(), Failure> 
     session.inform(&facts);
     let force = plan.how != How::HandOver || plan.in_minority;
     if force && !args.yes {
-        session.ask(if plan.how == How::TakeOver {
-            "Take over?"
-        } else {
-            "Serve in a minority?"
+        session.ask(match plan.how {
+            How::TakeOver => "Take over?",
+            How::Upgrade => "Go on without them?",
+            _ => "Serve in a minority?",
         })?;
     }
     let answer = request(json!({"force": force}))?;
+    if plan.how == How::Upgrade {
+        let done = "The upgraded members start. Run `hearth status` to see what else they need.\n";
+        session.result(&answer, done);
+        return Ok(());
+    }
     let until = clock::now() + SETTLE_MAX;
     while let Some(why) = read::<Change>(&session.get("/change")?)?.doubt() {
         if until <= clock::now() {

@@ -38,7 +38,8 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
         pause(RETURN_POLL);
     };
     let problems = status::problems(&cluster);
-    let notes = status::notes(&cluster);
+    let mut notes = status::notes(&cluster);
+    notes.extend(session.token_file().and_then(crate::token_file::exposure));
     answer["hit_rate"] = json!(status::hit_rate(&cluster));
     answer["pending_deletes"] = json!(status::pending_deletes(&cluster));
     answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));

@@ -14,9 +14,10 @@ use crate::cures;
 use crate::text::{sentence, several};
 
 /// The problems of `hearth status` that a stop does not make worse. All others delay it, also those added later.
-const HARMLESS: [&str; 14] = [
+const HARMLESS: [&str; 15] = [
     // The pool keeps its number of replicas until all members have the new one.
     Code::CopiesDiffer.name(),
+    Code::TokenRotating.name(),
     "clients_over_memory",
     "clients_refused",
     "database_slow",

@@ -1,7 +1,7 @@
 //! TLS for server and client connections. Certificates and CAs are reloaded while the router runs. Servers
 //! are verified unless `--tls-insecure-skip-verify`, or the same setting in a pool, turns that off.
 //!
-//! [`Tls`] also holds the login for servers, because every new connection needs both.
+//! [`Tls`] also holds the login for servers and a member's token, because every new connection needs them too.
 
 mod files;
 mod session;
@@ -13,11 +13,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use cluster_link::{Certified, Port, Wire};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use service::admin::Token;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsStream;
+use tokio_rustls::{TlsConnector, TlsStream};
 use tracing::{error, info, warn};
 
 use crate::login::Login;
@@ -85,6 +87,15 @@ struct Inner {
     reload: ReloadOutcome,
     handshakes: Arc<Handshakes>,
     login: OnceLock<Login>,
+    link: OnceLock<MemberLink>,
+}
+
+/// How a member reaches all its servers, whatever the pool's list says about TLS.
+#[derive(Debug, Clone)]
+pub struct MemberLink {
+    pub token: Token,
+    /// Set if members show certificates too.
+    pub certificates: Option<ServerTls>,
 }
 
 /// File contents by path. `None` for an unreadable file.
@@ -104,7 +115,7 @@ pub struct ReloadOutcome {
 pub struct Handshakes {
     pub clients: HandshakeCounts,
     pub servers: HandshakeCounts,
-    /// The server and error of the last failed server handshake. Cleared by a successful one.
+    /// The server and error of the last failed server handshake. Cleared by a successful one with that server.
     pub last_error: Mutex<Option<(String, String)>>,
 }
 
@@ -145,6 +156,16 @@ impl Tls {
     /// Sets the login for servers that ask for one. Only the first call has an effect.
     pub fn use_login(&self, login: Login) {
         self.0.login.get_or_init(|| login);
+    }
+
+    /// Makes this the TLS of a member. Only the first call has an effect.
+    pub fn use_link(&self, link: MemberLink) {
+        self.0.link.get_or_init(|| link);
+    }
+
+    /// `None` unless this is the TLS of a member.
+    pub fn member_token(&self) -> Option<&Token> {
+        self.0.link.get().map(|link| &link.token)
     }
 
     /// Logs in on a new connection to `server`, if there is a login and the server asks for it.
@@ -249,11 +270,32 @@ impl Tls {
         &self.0.handshakes
     }
 
-    /// Performs the TLS handshake with a server whose configured host name is `host`, and logs in.
-    pub async fn connect(&self, how: &ServerTls, host: &str, stream: TcpStream) -> io::Result<Session> {
-        let mut stream = self.stream(how, host, stream).await?;
-        self.log_in(&mut stream, host).await?;
-        Ok(Session::open(stream))
+    /// Opens the link of a member, or the TLS that `how` asks for, to a server with the configured name `host`. Returns the
+    /// socket if it needs neither.
+    pub async fn secure(
+        &self,
+        how: Option<&ServerTls>,
+        host: &str,
+        socket: TcpStream,
+    ) -> io::Result<Result<TlsStream<Wire>, TcpStream>> {
+        match (self.0.link.get(), how) {
+            (Some(link), _) => self.count(host, self.open_link(link, host, socket).await).map(Ok),
+            (None, Some(how)) => self.stream(how, host, socket).await.map(Ok),
+            (None, None) => Ok(Err(socket)),
+        }
+    }
+
+    /// Opens the link to a member's server.
+    pub async fn open_link(
+        &self,
+        link: &MemberLink,
+        host: &str,
+        socket: TcpStream,
+    ) -> io::Result<TlsStream<Wire>> {
+        let certified = link.certificates.as_ref().map(|how| self.certified(how, host));
+        let stream =
+            cluster_link::connect(link.token.keyring(), Port::Server, socket, certified.transpose()?);
+        stream.await.map(TlsStream::Client)
     }
 
     /// Performs the TLS handshake with a server, and returns a stream for async code.
@@ -261,29 +303,35 @@ impl Tls {
         &self,
         how: &ServerTls,
         host: &str,
-        stream: TcpStream,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let handshakes = &self.0.handshakes;
-        let outcome = self.handshake(how, host, stream).await;
-        handshakes.servers.of(&outcome);
-        let why = outcome
-            .as_ref()
-            .err()
-            .map(|error| (host.to_owned(), error.to_string()));
-        let mut last = handshakes.last_error.lock();
-        if why.is_some() && *last != why {
-            warn!(server = host, why = ?outcome.as_ref().err(), "TLS handshake with a server failed");
-        }
-        *last = why;
-        outcome.map(TlsStream::Client)
+        socket: TcpStream,
+    ) -> io::Result<TlsStream<Wire>> {
+        let handshake = async {
+            let Certified { config, name } = self.certified(how, host)?;
+            let stream = TlsConnector::from(config).connect(name, cluster_link::buffered(socket));
+            stream.await.map(TlsStream::Client)
+        };
+        self.count(host, handshake.await)
     }
 
-    async fn handshake(
-        &self,
-        how: &ServerTls,
-        host: &str,
-        stream: TcpStream,
-    ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
+    fn count<T>(&self, host: &str, outcome: io::Result<T>) -> io::Result<T> {
+        let handshakes = &self.0.handshakes;
+        handshakes.servers.of(&outcome);
+        let mut last = handshakes.last_error.lock();
+        match &outcome {
+            Ok(_) => drop(last.take_if(|(failed, _)| failed == host)),
+            // Several servers that fail for one reason must not fill the log.
+            Err(error) => {
+                let why = error.to_string();
+                if last.as_ref().is_none_or(|(_, logged)| *logged != why) {
+                    warn!(server = host, why, "TLS handshake with a server failed");
+                }
+                *last = Some((host.to_owned(), why));
+            }
+        }
+        outcome
+    }
+
+    fn certified(&self, how: &ServerTls, host: &str) -> io::Result<Certified> {
         let made = self.0.made.load_full();
         let towards = made.towards.get(&how.files);
         let connector = match how.verify {
@@ -295,12 +343,14 @@ impl Tls {
         let name = how.name.as_deref().unwrap_or(host);
         let name = name.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        connector.connect(name, stream).await
+        let config = Arc::clone(connector.config());
+        Ok(Certified { config, name })
     }
 
     /// Starts a TLS session with a newly accepted client. The handshake runs during the first reads.
     pub fn accept(&self, stream: TcpStream) -> Option<Session> {
-        let accept = self.0.made.load().acceptor.as_ref()?.accept(stream);
+        // There may be thousands of clients, so they get no read buffer.
+        let accept = (self.0.made.load().acceptor.as_ref()?).accept(BufReader::with_capacity(0, stream));
         Some(Session::accepting(accept, Arc::clone(&self.0.handshakes)))
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use cluster_link::Wire;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsStream};
@@ -21,8 +22,8 @@ pub struct Session {
 }
 
 enum State {
-    Accepting(Box<Accept<TcpStream>>, Arc<Handshakes>),
-    Open(Box<TlsStream<TcpStream>>),
+    Accepting(Box<Accept<Wire>>, Arc<Handshakes>),
+    Open(Box<TlsStream<Wire>>),
     Failed,
 }
 
@@ -33,14 +34,14 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    pub(super) fn open(stream: TlsStream<TcpStream>) -> Self {
+    pub fn open(stream: TlsStream<Wire>) -> Self {
         Self {
             state: State::Open(Box::new(stream)),
             unflushed: false,
         }
     }
 
-    pub(super) fn accepting(accept: Accept<TcpStream>, handshakes: Arc<Handshakes>) -> Self {
+    pub(super) fn accepting(accept: Accept<Wire>, handshakes: Arc<Handshakes>) -> Self {
         Self {
             state: State::Accepting(Box::new(accept), handshakes),
             unflushed: false,
@@ -48,7 +49,7 @@ impl Session {
     }
 
     /// Completes the handshake if needed, and returns the stream.
-    fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<TcpStream>>> {
+    fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<&mut TlsStream<Wire>>> {
         if let State::Accepting(accept, handshakes) = &mut self.state {
             let accepted = std::task::ready!(Pin::new(accept.as_mut()).poll(cx));
             handshakes.clients.of(&accepted);
@@ -118,7 +119,7 @@ impl Session {
 
     pub fn tcp(&self) -> Option<&TcpStream> {
         match &self.state {
-            State::Open(stream) => Some(stream.get_ref().0),
+            State::Open(stream) => Some(stream.get_ref().0.get_ref()),
             State::Accepting(..) | State::Failed => None,
         }
     }

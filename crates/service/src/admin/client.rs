@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use cluster_link::{Port, Refusal};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::token::{Token, TokenError};
+use super::token::{Holder, Token};
 use crate::http::{Connection, Request};
 use crate::system_names::look_up_in_thread;
 
@@ -38,9 +39,6 @@ pub enum RequestError {
         /// The response body.
         body: String,
     },
-    /// The local token file is unreadable or invalid.
-    #[error(transparent)]
-    Token(#[from] TokenError),
 }
 
 impl RequestError {
@@ -104,19 +102,16 @@ pub async fn send(
     body: &str,
     token: Option<&Token>,
 ) -> Result<String, RequestError> {
-    let secret = token.map(Token::secret).transpose()?;
-    let authorization = secret.map(|secret| format!("Bearer {secret}"));
     let request = Request {
         method,
         path,
-        authorization: authorization.as_deref(),
+        authorization: None,
         body,
         enough: |_| false,
     };
     let exchange = async {
         let stream = TcpStream::connect(&*look_up_in_thread(address).await?).await?;
-        let peer = stream.peer_addr()?;
-        let (response, _) = Connection::over(stream, peer).await?.send(request).await?;
+        let (response, _) = open(stream, token).await?.send(request).await?;
         Ok(response.answer)
     };
     let answer = timeout(time_limit, exchange).await;
@@ -133,6 +128,28 @@ pub async fn send(
             body: body.trim().to_owned(),
         }),
     }
+}
+
+/// Begins HTTP with an admin port: over the link if there is a token, and otherwise as its [`Holder`] allows.
+///
+/// # Errors
+/// The connection has failed, or the port has answered with a [`Refusal`].
+pub async fn open(socket: TcpStream, token: Option<&Token>) -> io::Result<Connection> {
+    let peer = socket.peer_addr()?;
+    let Some(token) = token else {
+        return Connection::over(socket, peer).await;
+    };
+    let error = match cluster_link::connect(token.keyring(), Port::Admin, socket, None).await {
+        Ok(stream) => return Connection::over(stream, peer).await,
+        Err(error) => error,
+    };
+    let bearer = match (token.holder(), Refusal::of(&error)) {
+        (Holder::Command, _) => None,
+        (Holder::Router, Some(Refusal::NoLink)) => Some(token.clone()),
+        (Holder::Router | Holder::Member, _) => return Err(error),
+    };
+    let plain = Connection::over(TcpStream::connect(peer).await?, peer).await?;
+    Ok(plain.with_bearer(bearer))
 }
 
 #[cfg(test)]

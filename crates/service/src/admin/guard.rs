@@ -1,19 +1,22 @@
-//! Access control for the admin port. The main threat is a browser: any web page can make it send requests to
-//! loopback or internal addresses, and a page can point its own host name here (DNS rebinding).
+//! Access control for the admin port. A member answers other machines only if they show the token or a ticket. The other
+//! threat is a browser: any web page can make it send requests to loopback or internal addresses, and a page can point its
+//! own host name here (DNS rebinding).
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 
+use super::ticket;
 use super::token::Token;
 
-/// Paths that are served for any `Host` header. Scrapers and probes use DNS names, and these paths reveal no
-/// secrets.
+/// Paths that are served to any machine and for any `Host` header. Scrapers and probes use DNS names, and these paths
+/// reveal no secrets.
 const FOR_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// The configurable access rules of an admin port.
@@ -25,11 +28,30 @@ pub struct Access {
     /// Host names accepted in the `Host` header, besides `localhost` and the machine's own name. IP addresses
     /// are always accepted.
     pub hosts: Vec<String>,
+    pub audience: Audience,
+}
+
+/// Who may read without the token or a ticket.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Audience {
+    /// The operator has chosen the address of the port.
+    #[default]
+    AnyMachine,
+    OwnMachine,
+}
+
+/// How a request has come. Each request has this as an extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// By the [link](cluster_link), so its sender has the token.
+    Link,
+    PlainFromOwnMachine,
+    PlainFromElsewhere,
 }
 
 /// The access rules of one admin listener.
 pub(super) struct Guard {
-    access: Access,
+    pub access: Access,
     /// Whether only this machine can connect to the admin port.
     is_local: bool,
 }
@@ -60,6 +82,10 @@ enum Refusal {
         "changes need a token, because other machines can reach this port; start the server with --admin-token FILE, or with --admin on 127.0.0.1"
     )]
     Open,
+    #[error(
+        "this member answers other machines only with its token or a ticket. For the dashboard, run `hearth dashboard` on a member, and open the address that it prints"
+    )]
+    Stranger,
 }
 
 impl Guard {
@@ -85,12 +111,17 @@ impl Guard {
             }
         }
         let token = self.access.token.as_ref();
-        let is_trusted = self.is_trusted(request.headers());
+        let is_trusted = self.is_trusted(request);
         let for_any_host = FOR_ANY_HOST.contains(&request.uri().path());
         // Browsers always send `Host`, so a request without it is not a DNS rebinding attack.
         let is_ours = host.is_none_or(|host| self.is_ours(host));
         if !is_trusted && !for_any_host && !is_ours {
             return Err(Refusal::ForeignHost);
+        }
+        let is_stranger = self.access.audience == Audience::OwnMachine
+            && request.extensions().get() != Some(&Way::PlainFromOwnMachine);
+        if is_stranger && !is_trusted && !for_any_host && !self.has_ticket(request) {
+            return Err(Refusal::Stranger);
         }
         if is_trusted || [Method::GET, Method::HEAD].contains(request.method()) {
             return Ok(());
@@ -102,9 +133,22 @@ impl Guard {
         }
     }
 
-    /// Whether a request with these headers has the token.
-    pub(super) fn is_trusted(&self, headers: &HeaderMap) -> bool {
-        let header = headers.get(header::AUTHORIZATION);
+    fn is_ticket(&self, ticket: &str) -> bool {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        (self.access.token.as_ref()).is_some_and(|token| ticket::is_valid(ticket, token.keyring(), now))
+    }
+
+    fn has_ticket(&self, request: &Request) -> bool {
+        let mut tickets = ticket::in_cookies(request.headers()).chain(ticket::in_address(request.uri()));
+        tickets.any(|ticket| self.is_ticket(ticket))
+    }
+
+    /// Whether the sender of a request has the token.
+    pub(super) fn is_trusted<B>(&self, request: &Request<B>) -> bool {
+        if request.extensions().get() == Some(&Way::Link) {
+            return true;
+        }
+        let header = request.headers().get(header::AUTHORIZATION);
         let secret = header.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let both = self.access.token.as_ref().zip(secret);
         both.is_some_and(|(token, secret)| token.is(secret.trim().as_bytes()))
@@ -128,14 +172,20 @@ impl Guard {
 
 /// Middleware that rejects requests that break the access rules and passes on the rest.
 pub(super) async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
-    let sees = match guard.access.token.is_none() || guard.is_trusted(request.headers()) {
+    let sees = match guard.access.token.is_none() || guard.is_trusted(&request) {
         true => Sees::WholeKeys,
         false => Sees::MaskedKeys,
     };
     request.extensions_mut().insert(sees);
-    let mut response = match guard.check(&request) {
-        Ok(()) => next.run(request).await,
-        Err(refusal) => refusal.into_response(),
+    let ticket = ticket::in_address(request.uri()).filter(|ticket| guard.is_ticket(ticket));
+    let mut response = match (guard.check(&request), ticket.map(ticket::cookie)) {
+        // The redirect takes the ticket out of the browser's address bar.
+        (Ok(()), Some(cookie)) => ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response(),
+        (Ok(()), None) => next.run(request).await,
+        (Err(refusal @ Refusal::Stranger), _) if request.uri().path() == "/" => {
+            (StatusCode::UNAUTHORIZED, format!("Hearth: {refusal}.\n")).into_response()
+        }
+        (Err(refusal), _) => refusal.into_response(),
     };
     // Forbid framing, to prevent clickjacking.
     let deny = HeaderValue::from_static("DENY");
@@ -154,7 +204,7 @@ pub async fn private(request: Request, next: Next) -> Response {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (status, code) = match self {
-            Self::NoToken | Self::Private => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            Self::NoToken | Self::Private | Self::Stranger => (StatusCode::UNAUTHORIZED, "unauthorized"),
             Self::ForeignOrigin | Self::ForeignHost | Self::Open => (StatusCode::FORBIDDEN, "forbidden"),
         };
         let headers = [

@@ -7,8 +7,9 @@ mod connections;
 mod guard;
 pub mod pages;
 mod server;
+pub mod ticket;
 mod token;
 
-pub use guard::{Access, Sees, private};
+pub use guard::{Access, Audience, Sees, private};
 pub use server::serve;
-pub use token::{Token, TokenError};
+pub use token::{Holder, OWN_TOKEN, Token, TokenError, USUAL_TOKEN};

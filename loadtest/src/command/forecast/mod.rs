@@ -81,7 +81,7 @@ impl ForecastCommand {
     pub(crate) fn main(&self) -> Exit {
         let answer = match self.args.servers.is_empty() && self.args.recording.is_none() {
             true => self.of_cluster(),
-            false => answer(&self.args, self.database),
+            false => answer(&self.args, &self.running, self.database),
         };
         answer.map_or_else(|exit| exit, |answer| super::print(&answer))
     }
@@ -118,10 +118,11 @@ fn times(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "expected 0.1x to 10x, like 2x".to_owned())
 }
 
-fn answer(args: &ForecastArgs, database: Option<f64>) -> Result<String, Exit> {
+fn answer(args: &ForecastArgs, running: &RunningArgs, database: Option<f64>) -> Result<String, Exit> {
     let wrong = |problem: String| refuse(&problem, Exit::BadInput);
     let failed = |problem: String| refuse(&format!("no forecast: {problem}"), Exit::RunError);
-    let servers = observe::resolve(&args.servers, &args.access.load().map_err(wrong)?).map_err(wrong)?;
+    let access = (args.access.load().map_err(wrong)?).with_token(running.token().map_err(wrong)?);
+    let servers = observe::resolve(&args.servers, &access).map_err(wrong)?;
     let recording = args
         .recording
         .as_deref()

@@ -57,7 +57,8 @@ impl AllHits {
         let others = view.routers.iter().filter(|(process, _)| *process != own);
         let others = others.filter_map(|(process, seen)| Some((process, seen.record.addresses.admin?)));
         let answers = others.take(ASKED_MAX).map(async |(process, address)| {
-            let body = client::send(TICK, "GET", &address.to_string(), "/change", "", None).await;
+            let token = shared.proxy.settings.tls.member_token();
+            let body = client::send(TICK, "GET", &address.to_string(), "/change", "", token).await;
             let answer: Answer = serde_json::from_str(&body.ok()?).ok()?;
             (answer.process == *process).then_some((answer.process, answer.moving_hits))
         });

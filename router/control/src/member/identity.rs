@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use admin_api::member::{Code, Member, Problem, Server, Stage};
+use cluster_link::Key;
 use decisions::membership::{Choice, Entry, Place, choose};
 use decisions::role::{Presence, Security};
 use host::disk::Disk;
@@ -143,6 +144,10 @@ impl Identity {
         let former = written
             .clone()
             .filter(|saved| saved.join.is_empty() == wishes.join.is_empty());
+        if let Some(token) = surveyor.token().filter(|_| !wishes.join.is_empty()) {
+            let saved = former.iter().flat_map(|saved| &saved.keys);
+            (token.keyring()).keep_former(saved.filter_map(|key| Key::of_saved(key)));
+        }
         let (join, admin, is_proven) = await_address(&wishes, &surveyor, former.as_ref(), tell).await;
         let identity = Self {
             is_dissolved: written.is_some() && former.is_none(),
@@ -195,7 +200,7 @@ impl Identity {
         self.presence.borrow().member.clone()
     }
 
-    fn router_state(&self, is_alone: bool) -> PathBuf {
+    pub(super) fn router_state(&self, is_alone: bool) -> PathBuf {
         self.wishes.state.join(if is_alone { "alone" } else { "router" })
     }
 
@@ -238,19 +243,7 @@ impl Identity {
         named.push(self.admin.to_string());
         let servers = match self.own().server {
             Some(server) => vec![server.entry()],
-            None => {
-                let tls = if self.wishes.security.tls {
-                    ":ascii:tls"
-                } else {
-                    ""
-                };
-                Vec::from_iter(
-                    self.await_servers()
-                        .await
-                        .iter()
-                        .map(|address| format!("{address}{tls}")),
-                )
-            }
+            None => Vec::from_iter(self.await_servers().await),
         };
         RouterStart {
             members: (!is_alone).then_some(named),
@@ -352,6 +345,7 @@ impl Identity {
         saved.name = Some(name.clone());
         saved.join = self.wishes.join.clone();
         saved.security = Some(self.wishes.security);
+        saved.note_keys(self.surveyor.token());
         if self.written.as_ref() == Some(&self.saved) {
             return Ok(());
         }

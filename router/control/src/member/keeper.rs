@@ -86,6 +86,11 @@ impl Keeper<'_> {
                 },
             };
             problems.extend(self.membership.minority_problem());
+            problems.extend(self.membership.follow_token(self.role).await);
+            if self.identity.is_proven {
+                let token = self.membership.token();
+                self.save(|saved| saved.note_keys(token)).await;
+            }
             let name = self.identity.wishes.name.clone();
             let state = self.identity.wishes.state.clone();
             let of_disk = self
@@ -490,7 +495,6 @@ fn log(step: &Step, own: &Server) {
 /// The pool's list after the `moves`, with the `own` server in its zone. A new server gets the mean weight.
 #[expect(clippy::cast_precision_loss, reason = "a few servers")]
 fn edited(record: &PoolRecord, own: &Server, moves: &BTreeMap<String, String>) -> ServerList {
-    let tls = if own.uses_tls { ":ascii:tls" } else { "" };
     let mut servers = Vec::from_iter(record.new.iter().map(|listed| {
         let name = &listed.name;
         let address = moves.get(&listed.name).unwrap_or(&listed.address);
@@ -503,7 +507,7 @@ fn edited(record: &PoolRecord, own: &Server, moves: &BTreeMap<String, String>) -
         if *name == own.name {
             own.entry()
         } else {
-            format!("{name}={address}{tls}{zone}")
+            format!("{name}={address}{zone}")
         }
     }));
     let mut weights = Vec::from_iter(record.new.iter().map(|listed| listed.weight.get()));

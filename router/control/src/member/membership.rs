@@ -60,6 +60,10 @@ impl Membership {
         self.presence.borrow().member.clone()
     }
 
+    pub const fn token(&self) -> Option<&service::admin::Token> {
+        self.surveyor.token()
+    }
+
     /// Looks up the names of `--join`, and asks those machines and the `known` ones.
     pub(super) async fn survey(&self, known: BTreeSet<String>) -> Survey {
         let join = self.surveyor.resolve(&self.written_join).await;

@@ -1,4 +1,4 @@
-//! What a member finds out about its network and the other machines. It sends the token only to proven members.
+//! What a member finds out about its network and the other machines.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use admin_api::member::{Member, Server};
 use admin_api::preview::Preview;
 use async_trait::async_trait;
+use cluster_link::{Port, Refusal};
 use decisions::membership::{Answer, Asked, Entry, Interfaces, Peer, Survey};
 use decisions::role::Report;
 use futures_util::future::join_all;
@@ -24,6 +25,8 @@ use crate::role::{Http, Network, Seal, Unanswered};
 pub(super) const CONNECT_MAX: Duration = Duration::from_millis(1200);
 /// How long a lookup may take before the last addresses of its name count.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a server that accepts a connection may take to refuse the token. After that, it counts as slow.
+const REFUSAL_MAX: Duration = Duration::from_millis(200);
 /// The most addresses that one survey asks.
 const ASKED_MAX: usize = 256;
 
@@ -35,6 +38,16 @@ pub trait Neighbours: Interfaces + Send + Sync {
 
     /// Opens a connection, and closes it. The caller limits the time.
     async fn connect(&self, address: &str) -> io::Result<()>;
+
+    /// The same for a server, which must not refuse this member's token.
+    async fn reach_server(&self, address: &str) -> io::Result<()> {
+        self.connect(address).await
+    }
+
+    /// Why the port at `address` has refused the last handshake that it has answered.
+    fn refusal(&self, _address: &str) -> Option<Refusal> {
+        None
+    }
 
     /// The unsigned answer to `GET /member`.
     async fn member_at(&self, address: &str) -> Option<Member>;
@@ -77,6 +90,28 @@ impl Neighbours for System {
 
     async fn connect(&self, address: &str) -> io::Result<()> {
         TcpStream::connect(&*self.look_up(address).await).await.map(drop)
+    }
+
+    async fn reach_server(&self, address: &str) -> io::Result<()> {
+        let socket = TcpStream::connect(&*self.look_up(address).await).await?;
+        let peer = socket.peer_addr()?;
+        let Some(keyring) = self.0.as_ref().map(Token::keyring) else {
+            return Ok(());
+        };
+        // The router's own connections keep a known answer up to date.
+        if keyring.last_answer(peer) != Some(Ok(())) {
+            let handshake = cluster_link::connect(keyring, Port::Server, socket, None);
+            let _noted_in_the_keyring = timeout(REFUSAL_MAX, handshake).await;
+        }
+        (keyring.last_answer(peer).unwrap_or(Ok(()))).map_err(io::Error::other)
+    }
+
+    fn refusal(&self, address: &str) -> Option<Refusal> {
+        self.0
+            .as_ref()?
+            .keyring()
+            .last_answer(address.parse().ok()?)?
+            .err()
     }
 
     async fn member_at(&self, address: &str) -> Option<Member> {
@@ -152,6 +187,14 @@ impl Surveyor {
         timeout(CONNECT_MAX, self.neighbours.connect(address)).await?
     }
 
+    pub(super) async fn reach_server(&self, address: &str) -> io::Result<()> {
+        timeout(CONNECT_MAX, self.neighbours.reach_server(address)).await?
+    }
+
+    pub(super) const fn token(&self) -> Option<&Token> {
+        self.seal.0.as_ref()
+    }
+
     /// Asks all addresses of `join` and the `known` ones at once.
     pub(super) async fn survey(&self, own: &Member, join: &[Entry], known: BTreeSet<String>) -> Survey {
         let mut all = Vec::<(String, Option<SocketAddr>)>::new();
@@ -197,17 +240,19 @@ impl Surveyor {
             Err(Unanswered::NoRole) => (None, None),
             Err(Unanswered::Failed(why)) => (None, Some(why)),
         };
-        // The report of a member with another token cannot be opened, so it is asked for its description.
-        let member = match (
-            report.as_ref().and_then(|report| report.presence.as_ref()),
-            failure,
-        ) {
-            (Some(presence), _) => Some(presence.member.clone()),
-            (None, Some(why)) => return Answer::Silent(why),
-            (None, None) => self.neighbours.member_at(address).await,
+        let refusal = failure.as_ref().and_then(|_| self.neighbours.refusal(address));
+        let presence = report.as_ref().and_then(|report| report.presence.as_ref());
+        // Without a report, only a member of 0.6.0 or one on this machine describes itself.
+        let member = match (presence, failure, refusal) {
+            (Some(presence), ..) => Some(presence.member.clone()),
+            (None, Some(why), None) => return Answer::Silent(why),
+            (None, ..) => self.neighbours.member_at(address).await,
         };
-        let Some(member) = member else {
-            return Answer::Stranger;
+        let member = match (member, refusal) {
+            (Some(member), Some(Refusal::NoLink)) => return Answer::Earlier(Box::new(member)),
+            (Some(member), _) => member,
+            (None, Some(Refusal::OtherToken)) => return Answer::OtherToken,
+            (None, _) => return Answer::Stranger,
         };
         let server_error = match &member.server {
             Some(server) if report.is_some() => self

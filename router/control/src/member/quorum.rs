@@ -28,12 +28,12 @@ const START_TICK: Duration = Duration::from_millis(20);
 const POLLS_COUNT_FOR: Duration = Duration::from_millis(400);
 
 impl Membership {
-    /// The servers that accept a connection. It stops waiting once those are half.
+    /// The servers that accept a connection, and do not refuse the token. It stops waiting once those are half.
     async fn probe(&self, ring: &ResizeRecord) -> BTreeSet<String> {
         let all = &addresses(&ring.old) | &addresses(&ring.new);
         let probes = all
             .into_iter()
-            .map(|address| async move { self.surveyor.connect(&address).await.map(|()| address) });
+            .map(|address| async move { self.surveyor.reach_server(&address).await.map(|()| address) });
         let mut probes = FuturesUnordered::from_iter(probes);
         let mut answered = BTreeSet::new();
         while let Some(probed) = probes.next().await {

@@ -9,9 +9,11 @@ use decisions::membership::Place;
 use decisions::role::Security;
 use host::disk::{Files, Survives};
 use serde::{Deserialize, Serialize};
+use service::admin::Token;
 
 const FILE: &str = "member.json";
-const FORMAT: u32 = 1;
+/// Members that have written format 1 talk without the link.
+const FORMAT: u32 = 2;
 
 /// What a member knows of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,9 @@ pub(super) struct Saved {
     /// The servers that answered when an operator let it serve in a minority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alone_with: Option<std::collections::BTreeSet<String>>,
+    /// The keys of its link, so that a rotation outlasts a restart, or begins with one.
+    #[serde(default)]
+    pub keys: Vec<String>,
 }
 
 pub(super) fn new_id() -> String {
@@ -51,7 +56,20 @@ impl Saved {
             place: None,
             security: None,
             alone_with: None,
+            keys: Vec::new(),
         }
+    }
+
+    /// Whether its cluster may still have members without the link.
+    pub(super) const fn predates_link(&self) -> bool {
+        self.format < FORMAT && self.cluster.is_some()
+    }
+
+    /// Notes the keys with which the member uses the link.
+    pub(super) fn note_keys(&mut self, token: Option<&Token>) {
+        self.format = FORMAT;
+        let keys = token.iter().flat_map(|token| token.keyring().keys());
+        self.keys = keys.map(|key| key.to_saved()).collect();
     }
 
     /// `None` at the first start.
@@ -103,9 +121,12 @@ mod tests {
         let saved = Saved::parse(STORED).unwrap();
         assert_eq!(saved.place.as_ref().unwrap().name, "web2");
         assert!(saved.cluster.is_some() && saved.join.len() == 3);
+        assert!(saved.predates_link());
+        let linked = Saved::parse(include_bytes!("../../../../tests/stored/member-2/member.json")).unwrap();
+        assert!(!linked.predates_link() && cluster_link::Key::of_saved(&linked.keys[0]).is_some());
         assert!(Saved::parse(&STORED[..20]).unwrap_err().contains("delete it"));
         assert!(
-            Saved::parse(br#"{"format": 2}"#)
+            Saved::parse(br#"{"format": 3}"#)
                 .unwrap_err()
                 .contains("later release")
         );

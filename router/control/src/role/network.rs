@@ -28,7 +28,7 @@ pub trait Network: Send + Sync {
     /// The store that the router at `address` serves in the term with this digest.
     fn store(&self, address: &str, term: Option<String>) -> Arc<dyn Store>;
 
-    /// Returns the router's signed report. The request has no token, because the address may be anybody's by now. A
+    /// Returns the router's signed report. The request never has the token, because the address may be anybody's by now. A
     /// signed `hint` lets that router ask back.
     async fn ask(&self, address: &str, hint: Option<String>) -> Result<String, Unanswered>;
 
@@ -38,8 +38,8 @@ pub trait Network: Send + Sync {
 
 pub struct Http(pub Option<Token>);
 
-async fn send(address: &str, question: Question<'_>) -> Result<Answer, String> {
-    let answer = Servers::new(vec![address.to_owned()], None).ask(question).await;
+async fn send(address: &str, token: Option<Token>, question: Question<'_>) -> Result<Answer, String> {
+    let answer = Servers::of_router(address.to_owned(), token).ask(question).await;
     answer.map_err(|error| match error {
         StoreError::Unreachable(why) => why,
         other => other.to_string(),
@@ -61,7 +61,8 @@ impl Network for Http {
             patience: ASK_MAX,
             ..Question::new(&path, None)
         };
-        let answer = send(address, question).await.map_err(Unanswered::Failed)?;
+        let token = self.0.as_ref().map(Token::for_strangers);
+        let answer = send(address, token, question).await.map_err(Unanswered::Failed)?;
         match serde_json::from_slice::<admin_api::coordinator::Role>(&answer.body) {
             _ if answer.status == StatusCode::NOT_FOUND => Err(Unanswered::NoRole),
             Ok(role) if answer.status == StatusCode::OK => Ok(role.signed),
@@ -72,18 +73,14 @@ impl Network for Http {
     }
 
     async fn holdings(&self, address: &str, successor: Option<Claim>) -> Result<Holdings, String> {
-        let secret = self.0.as_ref().map(Token::secret).transpose();
-        let secret = secret.map_err(|error| format!("--admin-token: {error}"))?;
-        let authorization = secret.map(|secret| format!("Bearer {secret}"));
         let body = json!({"successor": successor}).to_string();
         let usual = Question::new("/coordinator/records", Some(&body));
         let question = Question {
-            authorization: authorization.as_deref(),
             // A hand-over waits for the coordinator's disk.
             patience: usual.patience * if successor.is_some() { 4 } else { 1 },
             ..usual
         };
-        let answer = send(address, question).await?;
+        let answer = send(address, self.0.clone(), question).await?;
         if answer.status == StatusCode::OK {
             return serde_json::from_slice(&answer.body).map_err(|error| error.to_string());
         }

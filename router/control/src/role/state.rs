@@ -23,7 +23,7 @@ use service::admin::Token;
 use tokio::sync::{Notify, watch};
 
 use super::file::Saved;
-use super::network::{Network, Unanswered};
+use super::network::Network;
 use super::seal::Seal;
 
 /// How long an item, a hint or a rival counts after it was last seen. All are renewed each second.
@@ -307,20 +307,6 @@ impl Role {
     /// Takes the addresses that the names in a member's `--join` have now.
     pub(crate) fn note_named(&self, named: Vec<String>) {
         self.state.lock().named = named;
-    }
-
-    /// Fails unless a router with the token answers at `address`. A member asks this before it sends the token to an
-    /// address that may have gone to another machine.
-    pub async fn expect_member_at(&self, address: &str) -> Result<(), String> {
-        if self.setup.member.is_none() {
-            return Ok(());
-        }
-        match self.setup.network.ask(address, None).await {
-            Ok(signed) if self.seal.open::<Report>(&signed).is_some() => Ok(()),
-            Ok(_) => Err(format!("{address} has another --admin-token")),
-            Err(Unanswered::NoRole) => Err(format!("{address} is not the admin address of a member")),
-            Err(Unanswered::Failed(why)) => Err(why),
-        }
     }
 
     /// The answer to `GET /coordinator`.

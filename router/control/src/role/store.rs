@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordination::store::{Revision, SESSION_TTL, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
+use coordination::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
 use servers::clock;
 use tokio::time::timeout;
 
@@ -67,17 +67,6 @@ impl Role {
         }
     }
 
-    /// The address of the coordinator, unless that has answered so recently that no other machine can have it.
-    fn unproven_coordinator(&self) -> Option<String> {
-        let state = self.state.lock();
-        let is_recent = state.answered_at.is_some_and(|at| clock::since(at) < SESSION_TTL);
-        if state.contact != Contact::Works || !is_recent {
-            state.saved.via.clone()
-        } else {
-            None
-        }
-    }
-
     /// Returns `None` if the role has moved, and the request may or may not have been carried out.
     async fn call<T, F>(&self, request: impl FnOnce(Arc<dyn Store>) -> F) -> Option<Result<T, StoreError>>
     where
@@ -94,18 +83,10 @@ impl Role {
                 return Some(Err(StoreError::Unreachable(self.state.lock().vacancy.clone())));
             }
         };
-        let unproven = self.unproven_coordinator();
-        let unproven = if is_remote { unproven } else { None };
-        let asked = async {
-            if let Some(address) = unproven {
-                (self.expect_member_at(&address).await).map_err(StoreError::Unreachable)?;
-            }
-            request(store).await
-        };
         let outcome = tokio::select! {
             biased;
             _ = seats.changed() => return None,
-            outcome = asked => outcome,
+            outcome = request(store) => outcome,
         };
         let may_be_moving = match &outcome {
             _ if !is_remote => return Some(outcome),

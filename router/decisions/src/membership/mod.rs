@@ -7,10 +7,14 @@ mod survey;
 
 mod place;
 mod quorum;
+mod rotation;
 mod takeover;
+mod upgrade;
 
 pub use address::{Choice, Entry, Interfaces, choose};
 pub use place::{Facts, Listed, Place, Step, next};
 pub use quorum::{Quorum, Reach, has_half};
+pub use rotation::{Rotation, rotation};
 pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};
 pub use takeover::{Outlook, outlook};
+pub use upgrade::{Found, Upgrade, upgrade};

@@ -15,6 +15,10 @@ pub enum Answer {
     Silent(String),
     /// Another program than `hearth serve`.
     Stranger,
+    /// It refuses the token, and says no more.
+    OtherToken,
+    /// A member of a release without the link.
+    Earlier(Box<Member>),
     Member(Box<Peer>),
 }
 
@@ -179,18 +183,21 @@ impl Survey {
         Some(Problem::new(Code::OtherCluster, what, cure))
     }
 
-    /// The members that refuse the token of `own`.
+    /// The machines that refuse the token of `own`.
     pub fn token_problems(&self, own: &Member) -> impl Iterator<Item = Problem> {
-        let unproven =
-            (self.answered()).filter(|(_, peer)| peer.report.is_none() && peer.member.stage != Stage::Alone);
-        unproven.map(|(address, peer)| {
-            let name = &own.name;
-let other = &peer.member.name;
-            Problem::new(
+        self.0.iter().filter_map(|Asked { address, answer, .. }| {
+            let machine = match answer {
+                Answer::OtherToken => format!("at {address}"),
+                Answer::Member(peer) if peer.report.is_none() && peer.member.stage != Stage::Alone => {
+                    format!("{} at {address}", peer.member.name)
+                }
+                _ => return None,
+            };
+            Some(Problem::new(
                 Code::TokenDiffers,
-                format!("the machine {other} at {address} has another admin token than {name}"),
-                "Copy one token file to all machines, which needs no restart. If that machine belongs to another cluster, correct --join.",
-            )
+                format!("the machine {machine} has another admin token than {}", own.name),
+                "Give all machines one token with `hearth token --set`, which needs no restart. If that machine belongs to another cluster, correct --join.",
+            ))
         })
     }
 
@@ -307,6 +314,15 @@ fn of_answer(own: &str, address: &str, answer: &Answer) -> Option<Problem> {
                 "Check that address, switch the machine on, and open {} in the firewall.",
                 port_of(address)
             ),
+        ),
+        Answer::OtherToken => return None,
+        Answer::Earlier(member) => Problem::new(
+            Code::UpgradeWaits,
+            format!(
+                "the machine {} at {address} runs 0.6.0 or older, which {own} cannot work with",
+                member.name
+            ),
+            "Install this release on all machines, and then restart them together.",
         ),
         Answer::Stranger => Problem::new(
             Code::NoMember,

@@ -104,6 +104,8 @@ pub struct Presence {
     /// Whether it lacks the coordinator, and reaches more than half of the members with servers.
     pub has_majority: bool,
     pub security: Option<Security>,
+    /// The id of the key that its token file gives.
+    pub key: Option<String>,
 }
 
 /// What a member's server demands of routers, and its router offers. All members need the same.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use invalidation::Ledger;
 use servers::plain::{tcp, tcp_in_order};
 use servers::server::{Address, Server};
-use servers::tls::Tls;
+use servers::tls::{Session, Tls};
 use tokio::net::UnixStream;
 
 use crate::net::socket::{Link, Socket};
@@ -54,18 +54,22 @@ pub(super) async fn open(
             Socket::Simulated(stream)
         }
         Address::Tcp(_) => {
-            let mut stream = match destination.at.len() > 1 && ledger.is_known_proxy(&destination) {
+            let stream = match destination.at.len() > 1 && ledger.is_known_proxy(&destination) {
                 true => tcp(&destination.at).await?,
                 false => tcp_in_order(&destination.at, None).await?,
             };
             #[cfg(target_os = "linux")]
             socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(unacknowledged_max))?;
-            if let Some(how) = &destination.tls {
-                let session = tls.connect(how, destination.address.host(), stream).await?;
-                return Ok(Socket::Tls(Box::new(session)));
+            match (tls.secure(destination.tls.as_ref(), destination.address.host(), stream)).await? {
+                Ok(mut secured) => {
+                    tls.log_in(&mut secured, &destination.name).await?;
+                    Socket::Tls(Box::new(Session::open(secured)))
+                }
+                Err(mut plain) => {
+                    tls.log_in(&mut plain, &destination.name).await?;
+                    Socket::Tcp(plain)
+                }
             }
-            tls.log_in(&mut stream, &destination.name).await?;
-            Socket::Tcp(stream)
         }
         Address::Unix(path) => {
             let mut stream = UnixStream::connect(path).await?;

@@ -198,7 +198,10 @@ impl<'v> Checker<'v> {
             }
             Address::Unix(_) => Vec::new(),
         };
-        let wanted = found.tls.unwrap_or(alike.tls.is_some()) && matches!(found.address, Address::Tcp(_));
+        // A member's options decide how it connects. Its stored lists can still have `:ascii:tls`.
+        let wanted = found.tls.unwrap_or(alike.tls.is_some())
+            && matches!(found.address, Address::Tcp(_))
+            && self.live.secure.member_token().is_none();
         let tls = wanted.then(|| {
             let tls = alike.tls.as_ref().unwrap_or(&alike.tls_if_written);
             let of_pool = || {
