@@ -31,7 +31,7 @@ const UNPROVEN_MIN: usize = 32;
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 const SWEEPS_MAX: u8 = 3;
 const STRANGER: &[u8] =
-    b"SERVER_ERROR this port is for members of the cluster; connect to a member's port for clients\r\n";
+    b"SERVER_ERROR this port is for members, and needs their token; applications use a member's port for clients\r\n";
 const NO_CERTIFICATE: &[u8] = b"SERVER_ERROR this port needs TLS with a certificate\r\n";
 
 pub(crate) struct MemberPort {

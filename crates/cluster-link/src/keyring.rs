@@ -20,7 +20,7 @@ pub enum Refusal {
     /// So it seems too if another port or member has got the connection.
     #[error("it has another admin token")]
     OtherToken,
-    #[error("it is no member of this release, or has no admin token")]
+    #[error("it runs 0.6.0 or older and needs an upgrade, or it is no member")]
     NoLink,
 }
 

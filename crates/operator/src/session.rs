@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const TOO_EARLY: u16 = 425;
 const TOO_EARLY_MAX: Duration = Duration::from_secs(40);
 /// The router that a command asks if none is named.
-const USUAL_ROUTER: &str = "127.0.0.1:9311";
+pub(crate) const USUAL_ROUTER: &str = "127.0.0.1:9311";
 /// How long a command waits to learn whether its router is a lone member.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const ERASE_LINE: &str = "\r\x1b[K";
@@ -171,9 +171,9 @@ impl Session {
         let why = refusal.map_or(body, |refusal| refusal.error);
         match status {
             401 => Failure::Input(match self.token_file() {
-                None => "the router needs its token: run this as root or in the group hearth, add --admin-token FILE, or set HEARTH_ADMIN_TOKEN_FILE".to_owned(),
+                None => "the router needs its token, and this user can read none: add --admin-token FILE, set HEARTH_ADMIN_TOKEN_FILE, or run this as root on a member".to_owned(),
                 Some(file) => format!(
-                    "the router needs its token, and has not accepted that of {}: add --admin-token FILE. A router of 0.6.0 takes changes only from the `hearth` of its own release",
+                    "the router needs its token, and has not accepted that of {}: give the current one as --admin-token FILE. If the router still runs 0.6.0, use the `hearth` of that release",
                     file.display()
                 ),
             }),
@@ -254,7 +254,7 @@ impl Session {
 
 /// The token that a lone member on this machine has created in its state directory, if this user may read it. Any program
 /// can listen there, so no file of another name is read.
-fn token_of_lone_member(address: &str) -> Option<Token> {
+pub(crate) fn token_of_lone_member(address: &str) -> Option<Token> {
     let is_loopback = address
         .parse()
         .is_ok_and(|address: SocketAddr| address.ip().is_loopback());

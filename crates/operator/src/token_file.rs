@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use atomic_file::Survives;
+use service::admin::USUAL_TOKEN;
 
 /// The group through which the service reads its token.
 const GROUP: &str = "hearth";
@@ -15,8 +16,9 @@ const READ_BY_OTHERS: u32 = 0o004;
 const SEARCHED_BY_OTHERS: u32 = 0o001;
 
 /// Replaces the file in one step, so that a running member never finds it unreadable. It keeps its owner and its group. A new
-/// file of root gets the service's group.
+/// file at the usual path gets the service's group.
 pub(crate) fn save(file: &Path, secret: &str) -> io::Result<()> {
+    let is_for_service = file == Path::new(USUAL_TOKEN);
     let file = &fs::canonicalize(file).or_else(|_missing| std::path::absolute(file))?;
     if let Some(directory) = file.parent().filter(|directory| !directory.exists()) {
         fs::create_dir_all(directory)?;
@@ -27,7 +29,7 @@ pub(crate) fn save(file: &Path, secret: &str) -> io::Result<()> {
     if let Ok(former) = fs::metadata(file) {
         chown(&draft, Some(former.uid()), Some(former.gid()))?;
         fs::set_permissions(&draft, former.permissions())?;
-    } else if fs::metadata(&draft)?.uid() == 0 && give_to_service(&draft) {
+    } else if is_for_service && give_to_service(&draft) {
         fs::set_permissions(&draft, Permissions::from_mode(OWNER_AND_GROUP))?;
     }
     fs::rename(draft, file)

@@ -115,8 +115,8 @@ impl Observed {
         let general = ServerStats::ask(&mut connection).await.map_err(|error| match error.to_string() {
             why if why.contains("unauthenticated") => format!("{name} requires authentication. Add --login FILE"),
             why => format!(
-                "`stats` failed at {name}: {why}. If it uses TLS, add --tls-ca FILE. If it is a proxy, name \
-                 the servers behind it instead"
+                "`stats` failed at {name}: {why}. For a member, add --admin-token FILE. If it uses TLS, add \
+                 --tls-ca FILE. If it is a proxy, name the servers behind it instead"
             ),
         })?;
         if general.is_built_in_proxy || general.counts_servers || general.limit_bytes == 0 {

@@ -68,7 +68,7 @@ fn the_command_creates_a_private_token_once_and_saves_only_a_valid_one() {
     let print = || run(&words(&format!("token --admin-token {file}")));
     let (code, first) = print();
     assert_eq!((code, first.len(), print().1), (0, 64, first.clone()));
-    assert_eq!(fs::metadata(&file).expect("created").mode() & 0o027, 0);
+    assert_eq!(fs::metadata(&file).expect("created").mode() & 0o077, 0);
     for wrong in [
         "",
         "0123456789abcdef",
@@ -104,7 +104,7 @@ fn a_rotation_fails_no_request_outlasts_a_restart_and_ends_the_former_token() {
     site.status_says(
         3,
         1,
-        &["web3 has a new admin token, and accepts the former one until web4 has"],
+        &["web3 has a new admin token, and accepts the former one until the new one has reached web4."],
     );
     site.has_keys("1");
 

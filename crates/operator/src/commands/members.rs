@@ -74,8 +74,7 @@ impl Members {
 
     /// What the operator must know about a machine that has left.
     pub(super) fn token_note(&self) -> Option<String> {
-        let note =
-            "a retired machine still has the token. Erase it there, or rotate it with `hearth token --new`";
+        let note = "a retired machine still has the token. Stop it, and then erase the token there, or rotate it with `hearth token --new`";
         self.0.as_ref().map(|_| note.to_owned())
     }
 

@@ -78,7 +78,7 @@ pub enum TokenError {
     },
     /// The token is too short, or contains spaces or unprintable characters.
     #[error(
-        "{file}: a token must have {len_min} to {LEN_MAX} printable characters; create one with `hearth token --new`"
+        "{file}: a token must have {len_min} to {LEN_MAX} printable characters; copy that of your cluster, or create one with `hearth token --new`"
     )]
     Unfit {
         /// The path of the token file.

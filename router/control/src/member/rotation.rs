@@ -1,6 +1,7 @@
 //! Follows the token file. A member uses the former key beside the new one, until all members have announced the new one.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use admin_api::member::{Code, Problem, Stage};
 use decisions::membership::{Rotation, rotation};
@@ -55,16 +56,30 @@ impl Membership {
                 );
                 None
             }
-            Rotation::Awaits(machines) => Some(Problem::new(
-                Code::TokenRotating,
-                format!(
-                    "the machine {} has a new admin token, and accepts the former one until {} has the new one too",
-                    own.name,
-                    Vec::from_iter(machines).join(" and ")
-                ),
-                "Run `hearth token --set` there. If that machine is gone for good, run `hearth remove` for it, and stop it.",
-            )),
+            Rotation::Awaits(machines) => {
+                let machines = BTreeSet::from_iter(machines.into_iter().map(|machine| self.name_of(machine)));
+                Some(Problem::new(
+                    Code::TokenRotating,
+                    format!(
+                        "the machine {} has a new admin token, and accepts the former one until the new one has reached {}",
+                        own.name,
+                        Vec::from_iter(machines).join(" and ")
+                    ),
+                    "Copy one token to all machines that stay, with `hearth token | ssh MACHINE hearth token --set`. \
+                     Stop a machine that you have retired, and run `hearth remove` for a dead one.",
+                ))
+            }
         }
+    }
+
+    /// The name of the pool's server at a `machine` that is given by its IP address.
+    fn name_of(&self, machine: String) -> String {
+        let is_there =
+            |address: &str| (address.parse()).is_ok_and(|at: SocketAddr| at.ip().to_string() == machine);
+        let mut servers = self.ring().into_iter().flat_map(|ring| ring.new);
+        servers
+            .find(|server| is_there(&server.address))
+            .map_or(machine, |server| server.name)
     }
 
     /// The addresses of all servers, and of the routers that run. `None` unless the records are current.

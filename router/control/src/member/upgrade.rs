@@ -37,6 +37,12 @@ type Refused = (StatusCode, Json<Refusal>);
 impl Waiting {
     fn problem(&self) -> Problem {
         let Upgrade { earlier, silent } = self.awaited.borrow().clone();
+        let cure = match earlier.is_empty() {
+            true => {
+                "Start that machine with this release and the same token. To go on without a dead one, run `hearth promote`."
+            }
+            false => "Install this release on all machines, and restart them.",
+        };
         let earlier = earlier
             .iter()
             .map(|name| format!("{name}, which runs 0.6.0 or older"));
@@ -49,7 +55,7 @@ impl Waiting {
                 "the machine {} is upgraded, and serves nothing while it waits for {machines}",
                 self.own.name
             ),
-            "Install this release on all machines, and restart them. To go on without a dead machine, run `hearth promote`.",
+            cure,
         )
     }
 
