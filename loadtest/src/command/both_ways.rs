@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use service::number::count;
-
 use super::{refuse, run};
 use crate::exit::Exit;
+use crate::measure::metrics::Unit;
 use crate::measure::outcome::ratio;
 use crate::measure::result::RunResult;
 use crate::report::compare::{Comparison, Runs};
-use crate::report::{self, Artefacts, Verdict, page, terminal_chart};
+use crate::report::{self, Artefacts, Verdict, change, page, terminal_chart};
+use crate::runner;
 use crate::scenario::{self, Overrides};
 
 const SCENARIO: &str = "builtin:demo";
@@ -44,11 +44,14 @@ fn both() -> Result<Exit, Exit> {
     };
     let failed = |error: report::ArtefactError| refuse(&error, Exit::RunError);
     let directory = Artefacts::create(Path::new("runs"), "demo", &of(true)?.toml).map_err(failed)?;
+    let mut prepared = runner::prepare(&of(true)?).map_err(run::report_run_error)?;
+    // The second run is the remedy for the first, so no remedy needs a simulation.
+    prepared.advises = false;
     let mut groups = Vec::new();
     for (name, warm) in WAYS {
         let mut scenario = of(warm)?;
         name.clone_into(&mut scenario.name);
-        let outcome = run::in_one_line(&scenario, None, directory.folder())?;
+        let outcome = run::in_one_line(&scenario, Some(prepared.clone()), directory.folder())?;
         let exit = Verdict::of(&outcome).exit();
         if exit != Exit::Pass {
             eprint!("{}", report::card::text(&outcome));
@@ -64,7 +67,7 @@ fn both() -> Result<Exit, Exit> {
     let mut comparison = Comparison::of(&groups);
     "A server joins a warm cluster, and one leaves".clone_into(&mut comparison.title);
     let sentences = [("Adding", "join"), ("Removing", "leave")].map(|(change, phase)| {
-        let [usual, ours] = outcomes.map(|outcome| count(lost_in(outcome, phase)));
+        let [usual, ours] = outcomes.map(|outcome| Unit::Count.text(lost_in(outcome, phase)));
         format!("{change} a server cost {usual} hits with consistent hashing, and {ours} with Hearth.")
     });
     comparison.sentence = sentences.join(" ");
@@ -90,10 +93,14 @@ fn both() -> Result<Exit, Exit> {
     })
 }
 
-/// The hits that moved keys cost in a phase.
-fn lost_in(outcome: &RunResult, phase: &str) -> u64 {
-    let phases = outcome.measured.phases.iter().filter(|span| span.name == phase);
-    phases.map(|span| span.totals.misses_by_reason.of_changes()).sum()
+/// The hits that the change of a phase has cost, also in later phases.
+fn lost_in(outcome: &RunResult, phase: &str) -> f64 {
+    let events = outcome
+        .measured
+        .events
+        .iter()
+        .filter(|event| event.phase == phase);
+    events.map(change::lost_by).fold(0.0, |sum, hits| sum + hits)
 }
 
 /// Hits and misses of each whole window of gets after the server has joined.
@@ -128,7 +135,24 @@ fn caption(usual: &[(u64, u64)], ours: &[(u64, u64)]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::caption;
+    use super::{RunResult, caption, lost_in};
+    use crate::measure::outcome::{Effect, EventSummary};
+
+    #[test]
+    fn a_change_has_the_cost_that_the_page_shows() {
+        let mut event = EventSummary {
+            phase: "join".to_owned(),
+            ..EventSummary::default()
+        };
+        event.after.effect = Some(Effect {
+            lost: 2_400.0,
+            ..Effect::default()
+        });
+        let on_page = event.extra_reads();
+        let mut run = RunResult::default();
+        run.measured.events.push(event);
+        assert_eq!(Some(lost_in(&run, "join")), on_page);
+    }
 
     #[test]
     fn the_caption_counts_all_misses() {

@@ -6,7 +6,7 @@
 
 use service::number;
 
-use super::outcome::{After, EventSummary, Figures, Outcome, Recovery, Span, ratio};
+use super::outcome::{After, EventSummary, Figures, Outcome, Span, ratio};
 
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,17 +242,6 @@ fn micros(value: u64) -> Option<f64> {
     (value > 0).then_some(value as f64 / 1e6)
 }
 
-/// A hit rate that did not fall needed no time to come back.
-fn recovery(event: &EventSummary) -> Recovery {
-    match event.recovery() {
-        Recovery::After { .. } if !event.after.fell && event.after.extra_reads.is_some() => Recovery::After {
-            seconds: 0.0,
-            gets: 0,
-        },
-        recovery => recovery,
-    }
-}
-
 use Better::{Higher, Lower};
 use Unit::{Count, Factor, Flag, Seconds, Share};
 
@@ -303,11 +292,11 @@ pub(crate) static METRICS: &[Metric] = &[
         "Time until the hit rate was back",
         Seconds,
         "Time from the event until misses stay within 10 % of those of the same requests without any change. A running cluster compares with the misses before the event. If the next event or the end comes first, thresholds take it as `never`, which is infinite",
-        |v| recovery(v.event?).seconds(),
+        |v| v.event?.recovery().seconds(),
     )
     .of_change()
     .better(Lower),
-    metric("recovery.gets", "Reads until the hit rate was back", Count, "Reads from the event until the hit rate was back", |v| recovery(v.event?).gets())
+    metric("recovery.gets", "Reads until the hit rate was back", Count, "Reads from the event until the hit rate was back", |v| v.event?.recovery().gets())
     .of_change()
     .better(Lower),
     metric("level", "Hit rate at the end", Share, "Hit rate of the last third until the next event or the end of the run, if it is steady", |v| v.event?.after.level)

@@ -84,6 +84,22 @@ impl Outcome {
         }
     }
 
+    /// Gives `run.json` the recoveries that reports and thresholds have.
+    pub(crate) fn store_recoveries(&mut self) {
+        let figures = [
+            Some(&mut self.measured),
+            self.predicted.as_mut(),
+            self.protected.as_mut(),
+        ];
+        for event in figures
+            .into_iter()
+            .flatten()
+            .flat_map(|figures| &mut figures.events)
+        {
+            event.after.recovery = event.recovery();
+        }
+    }
+
     /// The reasons of the run, of its phases and of its charts.
     fn measured_misses(&mut self) -> impl Iterator<Item = &mut MissCounts> {
         let spans = self.measured.phases.iter_mut().chain([&mut self.measured.run]);
@@ -374,11 +390,16 @@ impl EventSummary {
     }
 
     /// When the hit rate was back: its misses stay within [`BACK`](crate::workload::long_run::BACK) of the usual ones. It
-    /// is not back while the run without the changes still hits more.
+    /// is not back while the run without the changes still hits more. One that did not fall needed no time.
     pub(crate) fn recovery(&self) -> Recovery {
-        match self.after.effect.and_then(|effect| effect.lasting) {
-            Some([with, without]) if with < without => Recovery::Never,
-            Some(_) | None => self.after.recovery,
+        let after = self.after;
+        match (after.effect.and_then(|effect| effect.lasting), after.recovery) {
+            (Some([with, without]), _) if with < without => Recovery::Never,
+            (_, Recovery::After { .. }) if !after.fell && after.extra_reads.is_some() => Recovery::After {
+                seconds: 0.0,
+                gets: 0,
+            },
+            (_, recovery) => recovery,
         }
     }
 
@@ -590,4 +611,23 @@ pub(crate) enum ThresholdEnd {
     Failed,
     /// The threshold was not judged, because the machine was too busy or a simulation cannot tell.
     Void,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EventSummary, Outcome, Recovery};
+
+    #[test]
+    fn the_json_has_no_time_of_recovery_for_a_hit_rate_that_did_not_fall() {
+        let mut event = EventSummary::default();
+        event.after.extra_reads = Some(0.0);
+        event.after.recovery = Recovery::After {
+            seconds: 1.5,
+            gets: 1_000,
+        };
+        let mut outcome = Outcome::default();
+        outcome.measured.events.push(event);
+        outcome.store_recoveries();
+        assert_eq!(outcome.measured.events[0].after.recovery.seconds(), Some(0.0));
+    }
 }

@@ -297,9 +297,7 @@ fn how_long(outcome: &RunResult) -> String {
         return "while the keys expire".to_owned();
     }
     let with_gets = |event: &&EventSummary| match event.recovery() {
-        back @ Recovery::After { gets, .. } if event.after.fell || event.after.effect.is_none() => {
-            Some((gets, back))
-        }
+        back @ Recovery::After { gets, .. } if gets > 0 => Some((gets, back)),
         Recovery::After { .. } | Recovery::Never | Recovery::Unknown => None,
     };
     let recoveries: Option<Vec<_>> = costly.iter().map(with_gets).collect();

@@ -262,6 +262,7 @@ fn course_of_hit_rate(outcome: &RunResult, seen: Seen) -> String {
     }
     match (fall, long(outcome, event.recovery())) {
         (None, _) => start,
+        (Some(_), _) if event.recovery().gets() == Some(0.0) => start,
         (Some(_), Some(long)) => format!("{start} It was back after {long}."),
         (Some(_), None) => match change::observed(outcome, event) {
             (observed, RUN_ENDED) if seen == Seen::SoFar => {
@@ -370,6 +371,7 @@ fn extra_reads(outcome: &RunResult, seen: Seen) -> String {
         format!("the {most}")
     };
     let duration = match long(outcome, within) {
+        Some(_) if within.gets() == Some(0.0) => "They were too few to lower the hit rate.".to_owned(),
         Some(long) => format!("90 % of {them} came within {long}."),
         None if passing >= 1.0 && change::for_good(outcome).is_some() => {
             format!(
@@ -402,6 +404,7 @@ mod tests {
             after: After {
                 minimum: Some(minimum),
                 recovery,
+                fell: extra > 0.0,
                 extra_reads: Some(extra),
                 extra_reads_within: if extra > 0.0 { recovery } else { Recovery::Unknown },
                 ..After::default()

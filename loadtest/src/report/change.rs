@@ -145,11 +145,13 @@ pub(super) fn lost_hits(outcome: &RunResult) -> f64 {
 }
 
 fn lost_in(run: &Figures) -> f64 {
-    let lost = |event: &EventSummary| {
-        let exact = event.after.effect.map(|effect| effect.lost.round());
-        exact.unwrap_or_else(|| extra_reads(event))
-    };
-    changes_of(run).into_iter().map(lost).sum()
+    changes_of(run).into_iter().map(lost_by).sum()
+}
+
+/// The hits that one change has cost.
+pub(crate) fn lost_by(event: &EventSummary) -> f64 {
+    let exact = event.after.effect.map(|effect| effect.lost.round());
+    exact.unwrap_or_else(|| extra_reads(event))
 }
 
 /// The hit rates with and without the changes, if they still differ at the end of the run.

@@ -208,6 +208,7 @@ pub(crate) async fn run(site: &Scenario, prepared: Prepared, stage: &Stage) -> R
     }
     prepared.scale_back(site, &mut outcome);
     herd::add(&run.herds, &mut outcome);
+    outcome.store_recoveries();
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -242,6 +243,7 @@ pub(crate) fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<RunRe
         }
         prepared.scale_back(scenario, &mut outcome);
         herd::add(&course.herds, &mut outcome);
+        outcome.store_recoveries();
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })
