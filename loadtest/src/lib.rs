@@ -13,7 +13,7 @@
 //! | `document/` | TOML that remembers its places, for error messages |
 //! | `scenario/` | reads and checks a scenario and its thresholds |
 //! | `fleet.rs` | the servers as clients see them, and the owner of each key |
-//! | `cluster/`, `drive/`, `report/` | real servers and routers; the clients, their I/O driver, and the requests of a warm start (`warm_plan.rs`); sentences, tables and pages. `report/change.rs` has the cost of a change and its words, for all commands. `report/schema_1.rs` and `report/sentences.rs` read the stored runs of earlier builds |
+//! | `cluster/`, `drive/`, `report/` | real servers and routers; the clients (`lookaside/` for `[workload]`, `site/` for named workloads), their I/O driver, and the requests of a warm start (`warm_plan.rs`); sentences, tables and pages. `report/change.rs` has the cost of a change and its words, for all commands. `report/schema_1.rs` and `report/sentences.rs` read the stored runs of earlier builds |
 //! | `model/` | what can be calculated of a scenario's site. `item.rs` has the sizes of items. `scale.rs` shrinks a large site and scales it back, and `drive/other_keys.rs` gives its database the load of the other keys |
 //! | `runner/` | carries out phases and events, on real or simulated servers. `warmth.rs` starts a run warm, and `herd.rs` adds a single key to a sample |
 //! | `live.rs` | shows a run's progress |

@@ -8,6 +8,7 @@ use service::number::{count, whole_time};
 
 use crate::cluster::{Behaviour, Cluster};
 use crate::exit::Exit;
+use crate::measure::workloads::Kind;
 use crate::model::jitter;
 use crate::program;
 use crate::report::table::wrapped;
@@ -60,6 +61,15 @@ fn summary(scenario: &Scenario) -> String {
         Loop::Closed => "as fast as replies come".to_owned(),
     };
     let _ = writeln!(out, "load       {pace}");
+    for workload in &scenario.workloads {
+        let kind = workload.kind.text();
+        let keys = count(workload.keys);
+        let _ = writeln!(
+            out,
+            "workload   {}: {kind}, {} requests/s, {keys} keys",
+            workload.name, workload.rate
+        );
+    }
     let behaviour = Behaviour::of(scenario).ok();
     if let Some(range) = behaviour.and_then(|behaviour| jitter::range(scenario, &behaviour)) {
         let _ = writeln!(out, "ttl        {}", wrapped(&range, 69).join("\n           "));
@@ -107,6 +117,14 @@ fn touches(scenario: &Scenario) -> String {
         None => "the cluster is only read".to_owned(),
         Some(prefix) => {
             let stay = match scenario.workload.ttl {
+                Some(_)
+                    if scenario
+                        .workloads
+                        .iter()
+                        .any(|one| one.ttl.is_none() && one.kind != Kind::RateLimit) =>
+                {
+                    "until they are evicted: a named workload gives them no ttl"
+                }
                 Some(_) => "until they expire",
                 None => "until they are evicted: [workload] gives them no ttl",
             };

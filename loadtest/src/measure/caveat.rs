@@ -21,6 +21,8 @@ pub(crate) enum Caveat {
     Unsure,
     /// A warm migration has evicted items in the simulation.
     MigrationEvicts,
+    /// A simulation has only the scenario's main workload.
+    NoWorkloads,
     /// A remark that is only shown.
     #[serde(other)]
     Other,
@@ -38,6 +40,7 @@ impl Caveat {
             Self::Sample => "The run is a sample of 1 in ",
             Self::Unsure => "A sample cannot know these figures",
             Self::MigrationEvicts => "In the simulation, the migration evicts ",
+            Self::NoWorkloads => "The simulation leaves out the named workloads",
             Self::Other => "",
         }
     }

@@ -7,6 +7,7 @@
 use service::number;
 
 use super::outcome::{After, EventSummary, Figures, Outcome, Span, ratio};
+use super::workloads::Kind;
 
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,10 +98,12 @@ pub(crate) struct View<'a> {
     pub span: &'a Span,
     /// The phase's first event. For the whole run, set only if there is exactly one event.
     pub event: Option<&'a EventSummary>,
+    /// Set if `span` is that of a named workload.
+    workload: Option<Kind>,
 }
 
 impl<'a> View<'a> {
-    /// Selects a phase, or the whole run if `phase` is empty. Returns `None` if the phase or the requested
+    /// Selects a phase, the whole run if `phase` is empty, or the [scope](super::workloads::scope) of a workload. Returns `None` if the phase or the requested
     /// prediction does not exist. A simulated run serves as its own prediction.
     #[must_use]
     pub(crate) fn of(outcome: &'a Outcome, phase: &str, predicted: bool) -> Option<Self> {
@@ -113,7 +116,9 @@ impl<'a> View<'a> {
             .events
             .iter()
             .filter(|event| event.after != After::default());
-        let (span, event) = if phase.is_empty() {
+        let (span, event) = if let Some((workload, phase)) = figures.workload_of(phase) {
+            (workload.span(phase)?, None)
+        } else if phase.is_empty() {
             let first = events.next();
             let only = if events.next().is_none() { first } else { None };
             (&figures.run, only)
@@ -131,6 +136,7 @@ impl<'a> View<'a> {
             figures,
             span,
             event,
+            workload: figures.workload_of(phase).map(|(workload, _)| workload.kind),
         })
     }
 }
@@ -144,6 +150,7 @@ impl<'a> View<'a> {
             figures: &outcome.measured,
             span: &outcome.measured.run,
             event: Some(event),
+            workload: None,
         }
     }
 }
@@ -165,6 +172,12 @@ impl Metric {
     pub(crate) fn value(&self, view: &View<'_>) -> Option<f64> {
         let is_simulated = view.outcome.simulated || !std::ptr::eq(view.figures, &view.outcome.measured);
         if is_simulated && self.needs_real_servers() {
+            return None;
+        }
+        if view
+            .workload
+            .is_some_and(|kind| kind.metrics().all(|name| name != self.name))
+        {
             return None;
         }
         (self.read)(view)
@@ -403,6 +416,35 @@ let minimum = after.minimum?;
     .better(Lower),
     metric("lost_deletes", "Deleted values that came back", Count, "Stale values of keys that had been deleted", |v| {
         count(v.span.totals.lost_deletes)
+    })
+    .scales(Scaling::AsSeen)
+    .better(Lower),
+    metric("logouts", "Logouts", Count, "Reads of a session that missed or failed before its TTL could have passed", |v| {
+        v.span.checks.has_sessions().then_some(v.span.checks.logouts as f64)
+    })
+    .better(Lower),
+    metric("logout_rate", "Visits that ended in a logout", Share, "Logouts divided by the visits that ended", |v| {
+        v.span.checks.has_sessions().then(|| ratio(v.span.checks.logouts, v.span.checks.visits).unwrap_or(0.0))
+    })
+    .better(Lower),
+    metric("visits", "Visits", Count, "Visits that ended, because the user left, the session expired, or the user was logged out", |v| {
+        v.span.checks.has_sessions().then_some(v.span.checks.visits as f64)
+    }),
+    metric("second_holders", "Second lock holders", Count, "Locks that were granted while another client held them, before their TTL could have passed", |v| {
+        v.span.checks.has_locks().then_some(v.span.checks.second_holders as f64)
+    })
+    .scales(Scaling::AsSeen)
+    .better(Lower),
+    metric("lost_locks", "Lost locks", Count, "Locks that were gone when their holder released them, before their TTL could have passed", |v| {
+        v.span.checks.has_locks().then_some(v.span.checks.lost_locks as f64)
+    })
+    .scales(Scaling::AsSeen)
+    .better(Lower),
+    metric("refused_locks", "Refused locks", Count, "Attempts to take a lock that found it taken", |v| {
+        v.span.checks.has_locks().then_some(v.span.checks.refused_locks as f64)
+    }),
+    metric("wrong_counts", "Wrong counts", Count, "Counts of a rate limit that lack an acknowledged increment, or exceed the increments that were sent", |v| {
+        (v.span.checks.counts > 0).then_some(v.span.checks.wrong_counts as f64)
     })
     .scales(Scaling::AsSeen)
     .better(Lower),

@@ -16,3 +16,4 @@ pub(crate) mod recorder;
 pub(crate) mod recovery;
 pub(crate) mod remedy;
 pub(crate) mod result;
+pub(crate) mod workloads;

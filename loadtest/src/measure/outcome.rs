@@ -6,6 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::workloads::{Checks, WorkloadFigures};
+
 /// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
 /// added.
 pub(crate) const SCHEMA_VERSION: u32 = 2;
@@ -123,6 +125,9 @@ pub(crate) struct Figures {
     /// For simulations only: the median of the routers' combined limit on misses that may reach the database,
     /// over the times when a limit was reached.
     pub miss_limit: Option<u64>,
+    /// The results of the named workloads. A simulation has none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub workloads: Vec<WorkloadFigures>,
 }
 
 impl Figures {
@@ -210,6 +215,8 @@ pub(crate) struct Span {
     pub service: Percentiles,
     /// Time from a request's scheduled start until it was sent, which shows how late the generator was.
     pub lag: Percentiles,
+    #[serde(skip_serializing_if = "Checks::is_empty")]
+    pub checks: Checks,
 }
 
 /// Summary of a latency histogram, in microseconds.

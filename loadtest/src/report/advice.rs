@@ -5,6 +5,7 @@ use service::number::{count, percent, whole};
 use super::change::{self, TIMES_MAX, changes, long, times_words};
 use super::overload;
 use super::verdict::Verdict;
+use super::workloads;
 use crate::measure::caveat::Caveat;
 use crate::measure::description::Routing;
 use crate::measure::event::clause;
@@ -46,6 +47,7 @@ pub(super) fn advice(outcome: &RunResult) -> String {
             return format!("Find out why {reads} reads returned a stale value.{abandoned}{hint} The first cases are listed below.");
         }
         _ if outcome.caveat(Caveat::Unsure).is_some() => Some("Shorten the phases: --dry-run simulates up to 10 million requests and keys without a sample."),
+        _ if outcome.caveat(Caveat::NoWorkloads).is_some() => return "Run it without --dry-run, to test the whole site.".to_owned(),
         Verdict::Failed => Some("Look at the failed expectations."),
         Verdict::Void if change::is_only_a_sample(outcome) => Some("Judge the rest with real servers and a smaller site."),
         Verdict::Void if outcome.simulated => Some("Run it without --dry-run to judge the rest."),
@@ -64,6 +66,7 @@ pub(super) fn advice(outcome: &RunResult) -> String {
         .map(|_| "Repeat the run with a warm cache, as the first lines say. A warm cache has more to lose.");
     let mut advice: Vec<String> = first
         .into_iter()
+        .chain(workloads::advice(outcome))
         .chain(filling)
         .chain(longer)
         .chain(shorter)

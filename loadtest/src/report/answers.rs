@@ -10,6 +10,7 @@ use super::change::{
 };
 use super::overload;
 use super::verdict::Verdict;
+use super::workloads;
 use crate::measure::caveat::Caveat;
 use crate::measure::outcome::{Recovery, ThresholdEnd};
 use crate::measure::result::RunResult;
@@ -113,6 +114,12 @@ fn news(outcome: &RunResult) -> String {
         1 => "1 read returned a stale value. ".to_owned(),
         reads => format!("{} reads returned a stale value. ", count(reads)),
     };
+    news += &workloads::news(outcome);
+    news.extend(
+        outcome
+            .caveat(Caveat::NoWorkloads)
+            .map(|caveat| format!("{caveat} ")),
+    );
     if let Some(difference) = outcome.caveat(Caveat::UnlikeRecording) {
         news += &format!("{difference} ");
     } else if outcome.hits_too_often {

@@ -11,6 +11,7 @@ use super::notes::notes;
 use super::spans::{of_changes, read};
 use super::table::{Cell, Row, Table, wrapped};
 use super::verdict::Verdict;
+use super::workloads;
 use crate::measure::metrics::{Unit, find};
 use crate::measure::outcome::ThresholdEnd;
 use crate::measure::result::RunResult;
@@ -42,6 +43,7 @@ pub(crate) fn text(outcome: &RunResult) -> String {
         lines(&format!("{simulated}{}{}", headline(outcome), fall(outcome)), ""),
         Expectations::of(outcome).rows.iter().map(threshold).collect(),
         figures(outcome),
+        workloads::side_by_side(outcome).text(WIDTH),
         sentences,
         facts(outcome),
     ];
@@ -70,6 +72,7 @@ pub(crate) fn verdict(name: &str, outcome: &RunResult) -> String {
             .map(|(reads, what)| format!("{} {what}", count(reads))),
     );
     facts.push(format!("{} failed", count(totals.failed())));
+    facts.extend(workloads::facts(outcome));
     let rows = Expectations::of(outcome).rows;
     let unmet = Vec::from_iter(rows.iter().filter(|row| row.end != ThresholdEnd::Held));
     facts.extend(
@@ -183,6 +186,7 @@ fn facts(outcome: &RunResult) -> String {
         ),
         format!("{} failed", count(totals.failed())),
     ];
+    facts.extend(workloads::facts(outcome));
     if !outcome.simulated && outcome.generator.late.is_none() {
         let time = |micros: u64| seconds(micros as f64 / 1e6);
         facts.push(format!("99 % took at most {}", time(latency.p99_us)));

@@ -7,6 +7,7 @@ use super::expectations::Expectations;
 use super::notes::notes;
 use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
+use super::workloads;
 use crate::measure::outcome::ThresholdEnd;
 use crate::measure::result::RunResult;
 
@@ -38,13 +39,15 @@ pub(super) fn markdown(outcome: &RunResult) -> String {
         };
         let _ = writeln!(out, "| {mark} | {} | {} |", expectation.words, expectation.result);
     }
-    for table in [of_changes(outcome), of_phases(outcome)] {
+    let of_run = [of_changes(outcome), of_phases(outcome)].map(|table| (String::new(), table));
+    for (title, table) in of_run.into_iter().chain(workloads::by_phase(outcome)) {
         if table.columns.is_empty() {
             continue;
         }
         let _ = writeln!(
             out,
-            "\n| | {} |\n|---|{}",
+            "\n| {}| {} |\n|---|{}",
+            if title.is_empty() { title } else { title + " " },
             table.columns.join(" | "),
             "---|".repeat(table.columns.len())
         );

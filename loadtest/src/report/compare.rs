@@ -44,9 +44,12 @@ const MAIN: [&str; 2] = ["extra_reads", "hit_rate"];
 const PEAKS: [&str; 2] = ["hit_rate.min", "backend.peak"];
 /// The metrics that decide which run is better, in order of priority. Latency comes after them, and only if
 /// repeated runs or a threshold back it.
-const DECIDING: [&str; 10] = [
+const DECIDING: [&str; 13] = [
     "mismatches",
     "stale_reads",
+    "logout_rate",
+    "second_holders",
+    "wrong_counts",
     "metastable",
     "extra_reads",
     "passing_reads",
@@ -58,7 +61,8 @@ const DECIDING: [&str; 10] = [
 ];
 const LATENCIES: [&str; 5] = ["p99", "p50", "p90", "p999", "service.p99"];
 /// The caveats that put the figures of a run in doubt. They come before a verdict.
-const GRAVE: [Caveat; 5] = [
+const GRAVE: [Caveat; 6] = [
+    Caveat::NoWorkloads,
     Caveat::Unsure,
     Caveat::StillFilling,
     Caveat::UnlikeRecording,
@@ -123,8 +127,9 @@ pub(crate) struct Comparison {
 struct Row {
     /// The row's name as `--fail-on` matches it, such as `resize.minimum`.
     name: String,
-    /// The phase that the row covers, or empty for the whole run.
+    /// The phase that the row covers, empty for the whole run, or the name of a workload.
     phase: String,
+    is_of_workload: bool,
     metric: &'static Metric,
     cells: Vec<Option<Figure>>,
 }
@@ -155,6 +160,7 @@ impl Row {
     fn title(&self) -> String {
         match self.phase.as_str() {
             "" => self.metric.title().to_owned(),
+            name if self.is_of_workload => format!("{} (workload “{name}”)", self.metric.title()),
             phase => format!("{} (phase “{phase}”)", self.metric.title()),
         }
     }
@@ -534,7 +540,9 @@ pub(crate) fn violations(
         return Ok(Vec::new());
     };
     let phases = baseline.runs.first().map_or(&[][..], |run| &run.measured.phases);
-    let phases: Vec<&str> = phases.iter().map(|phase| phase.name.as_str()).collect();
+    let mut phases: Vec<&str> = phases.iter().map(|phase| phase.name.as_str()).collect();
+    let workloads = baseline.runs.iter().flat_map(|run| &run.measured.workloads);
+    phases.extend(workloads.map(|workload| workload.name.as_str()));
     let limit = Limit::parse(wanted, &phases)?;
     let unit = limit.metric.unit;
     let judge = |group: &Runs| {
@@ -588,6 +596,13 @@ impl Comparison {
             .filter(|phase| phase.kind == "measure");
         let phases: Vec<&str> = std::iter::once("")
             .chain(phases.map(|phase| phase.name.as_str()))
+            .chain(
+                first
+                    .measured
+                    .workloads
+                    .iter()
+                    .map(|workload| workload.name.as_str()),
+            )
             .collect();
         let row = |phase: &&str, metric: &'static Metric| {
             let cells: Vec<_> = groups.iter().map(|group| figure(group, phase, metric)).collect();
@@ -595,6 +610,7 @@ impl Comparison {
             cells.iter().any(Option::is_some).then(|| Row {
                 name: format!("{phase}{dot}{}", metric.name),
                 phase: (*phase).to_owned(),
+                is_of_workload: first.measured.workload_of(phase).is_some(),
                 metric,
                 cells,
             })
@@ -826,7 +842,14 @@ impl Comparison {
         let Table { columns, mut rows } = self.table();
         rows.retain(|row| !row.is_quiet);
         let deciding = Vec::from_iter(self.deciding_rows().map(|row| row.name.as_str()));
-        let order = || MAIN.iter().chain(&deciding);
+        // The logouts of a whole run depend on how long it was quiet, so those of its phases come before other figures.
+        let logouts = Vec::from_iter(
+            deciding
+                .iter()
+                .copied()
+                .filter(|name| name.ends_with("logout_rate")),
+        );
+        let order = || MAIN.iter().chain(&logouts).chain(&deciding);
         rows.sort_by_key(|row| order().position(|name| *name == row.name).unwrap_or(usize::MAX));
         let most = if columns.len() > 2 {
             FIGURES_MAX.1

@@ -20,6 +20,7 @@ pub(crate) mod table;
 pub(crate) mod terminal_chart;
 mod tiles;
 mod verdict;
+mod workloads;
 
 pub(crate) use self::artefacts::read;
 pub(crate) use self::artefacts::{ArtefactError, Artefacts, write, write_private};

@@ -29,6 +29,7 @@ pub(super) fn notes(outcome: &RunResult) -> Vec<String> {
         outcome.caveat(Caveat::Unsure),
         outcome.caveat(Caveat::StillFilling),
         outcome.caveat(Caveat::UnlikeRecording),
+        outcome.caveat(Caveat::NoWorkloads),
         super::change::without_timeouts(outcome),
     ];
     let caveats = outcome

@@ -150,6 +150,7 @@ function report(data) {
   } else if (data.state !== "Running") noChart();
   if (line.hasLine) whyMissed("Why reads missed", { rows, axis, outcome });
   if (data.changes.columns.length > 1) figures(card("What each change did"), data.changes);
+  for (const [title, table] of data.workloads) figures(card(title), table, "less important");
   const expected = data.expectations;
   if (expected.rows.length && data.state !== "Running") {
     texts(card(expected.title, expected.rows.every((one) => one.end === "held") ? "closed" : "open"), expected.rows.map((one) => {

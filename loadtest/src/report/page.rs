@@ -13,6 +13,7 @@ use super::survival::Survival;
 use super::table;
 use super::tiles::{self, Tile};
 use super::verdict::Verdict;
+use super::workloads;
 use crate::measure::caveat::Caveat;
 use crate::measure::event::clause;
 use crate::measure::result::RunResult;
@@ -81,6 +82,8 @@ struct Data<'a> {
     notes: Vec<String>,
     changes: table::Table,
     figures: table::Table,
+    /// The title and the table of each named workload.
+    workloads: Vec<(String, table::Table)>,
     expectations: Expectations<'a>,
     compared: Option<Compared>,
     method: Vec<String>,
@@ -95,6 +98,8 @@ fn state(outcome: &RunResult) -> (&'static str, &'static str) {
         Verdict::Passed if change::unexpected_stale_reads(outcome) > 0 => ("Stale values", "bad"),
         Verdict::Passed if change::down_from_start(outcome).is_some() => ("A server was down", "bad"),
         Verdict::Passed if change::has_unexpected_failures(outcome) => ("Requests failed", "bad"),
+        Verdict::Passed if workloads::has_losses(outcome) => ("Sessions, locks or counts were lost", "warn"),
+        Verdict::Passed if workloads::has_failures(outcome) => ("Requests failed", "warn"),
         Verdict::Passed if overload::sentence(outcome).is_some() => ("Database over its capacity", "warn"),
         verdict @ Verdict::Passed => (verdict.state(), "good"),
         verdict @ (Verdict::Void | Verdict::Interrupted) => (verdict.state(), "warn"),
@@ -124,6 +129,7 @@ fn of_run(outcome: &RunResult) -> Data<'_> {
         notes: notes(outcome),
         changes: of_changes(outcome),
         figures: of_phases(outcome),
+        workloads: workloads::by_phase(outcome),
         expectations: Expectations::of(outcome),
         compared: None,
         method: method(outcome),

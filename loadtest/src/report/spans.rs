@@ -109,23 +109,34 @@ pub(super) fn of_changes(outcome: &RunResult) -> Table {
     }
 }
 
-/// Builds the table for the whole run and its `measure` phases. Metrics of single changes are left out.
-#[must_use]
-pub(super) fn of_phases(outcome: &RunResult) -> Table {
+/// The columns of a table of phases: the whole run, which has no name, and its `measure` phases.
+pub(super) fn shown_phases(outcome: &RunResult) -> Vec<&str> {
     let phases = outcome
         .measured
         .phases
         .iter()
         .filter(|phase| phase.kind == "measure");
-    let names: Vec<&str> = std::iter::once("")
+    let mut names: Vec<&str> = std::iter::once("")
         .chain(phases.map(|phase| phase.name.as_str()))
         .collect();
     // The only phase of a run is the whole run, so omit its column.
-    let names = if outcome.measured.phases.len() == 1 {
-        &names[..1]
-    } else {
-        &names[..]
-    };
+    if outcome.measured.phases.len() == 1 {
+        names.truncate(1);
+    }
+    names
+}
+
+pub(super) fn heading(phase: &str) -> String {
+    match phase {
+        "" => "Whole run".to_owned(),
+        name => format!("Phase “{name}”"),
+    }
+}
+
+/// Builds the table for the whole run and its `measure` phases. Metrics of single changes are left out.
+#[must_use]
+pub(super) fn of_phases(outcome: &RunResult) -> Table {
+    let names = &shown_phases(outcome);
     let rows = shown().filter(|metric| !metric.of_change).filter_map(|metric| {
         let measured = |metric, phase| value(outcome, metric, &View::of(outcome, phase, false)?);
         let is_same = |twin| {
@@ -146,17 +157,13 @@ pub(super) fn of_phases(outcome: &RunResult) -> Table {
         let is_quiet = values.iter().all(|value| *value == 0.0);
         (!values.is_empty()).then(|| Row::of(metric, cells.collect(), is_quiet))
     });
-    let column = |name: &&str| match *name {
-        "" => "Whole run".to_owned(),
-        name => format!("Phase “{name}”"),
-    };
     Table {
         rows: rows.collect(),
-        columns: names.iter().map(column).collect(),
+        columns: names.iter().map(|name| heading(name)).collect(),
     }
 }
 
-fn cell(metric: &Metric, measured: Option<f64>, forecast: Option<f64>) -> Cell {
+pub(super) fn cell(metric: &Metric, measured: Option<f64>, forecast: Option<f64>) -> Cell {
     let text = |value: f64| metric.unit.text(value);
     let measured = measured.map_or_else(|| "–".to_owned(), text);
     let note = forecast.map(text).filter(|forecast| *forecast != measured);

@@ -1,6 +1,7 @@
 //! Applies scenario events to the fleet and to the real or simulated cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::Exptime;
@@ -20,6 +21,7 @@ use crate::measure::label::{Label, Restart, Target};
 use crate::measure::outcome::{EventSummary, is_change};
 use crate::model::jitter::client_jitter;
 use crate::scenario::{Action, NodeRef, OnNodeDown, Time, name_of};
+use crate::workload::keyspace::KeySpace;
 use crate::workload::popularity::Shift;
 
 /// A gradual change of the request rate is applied in steps of about this duration.
@@ -234,6 +236,13 @@ impl<W: World> Run<'_, W> {
                 self.world.with(|core, _| core.shift_popularity(shift));
                 Ok(())
             }
+            Action::NewPrefix { workload: Some(name) } => {
+                fired.label = Label::Text(format!("the keys of “{name}” got a new prefix"));
+                self.begin_epoch(fired);
+                self.world.with_site(|site| site.change_prefix(name));
+                Ok(())
+            }
+            Action::NewPrefix { workload: None } => self.change_prefix(fired).await,
             Action::Load { rate, over } => {
                 let site_rate = (rate * self.prepared.one_in() * 1e3).round() / 1e3;
                 fired.label = Label::Text(format!("{site_rate} requests/s"));
@@ -268,6 +277,26 @@ impl<W: World> Run<'_, W> {
                 Ok(())
             }
         }
+    }
+
+    /// Renames the keys of `[workload]`. Their old items stay on the servers until they are evicted.
+    async fn change_prefix(&mut self, fired: &mut Fired) -> Result<(), RunError> {
+        fired.label = Label::Text("the keys got a new prefix".to_owned());
+        let earlier = self
+            .fired
+            .iter()
+            .filter(|other| other.summary.action == fired.summary.action);
+        let prefix = format!("v{}:", earlier.count() + 2);
+        let keys = KeySpace::clone(&self.prepared.keys).behind(&prefix);
+        let keys = Arc::new(keys.ok_or_else(|| RunError::Outside {
+            what: "the trace".to_owned(),
+            why: format!("a key is too long to stand behind `{prefix}`"),
+        })?);
+        self.world.use_keys(Arc::clone(&keys), &self.fleet);
+        let owners = self.world.owners(&self.fleet).await?;
+        self.begin_epoch(fired);
+        self.world.with(|core, now| core.rename(keys, owners, now));
+        Ok(())
     }
 
     async fn stop_nodes(
@@ -520,7 +549,7 @@ impl<W: World> Run<'_, W> {
         if self.behaviour.router.is_none() || self.behaviour.migrates_items() {
             return;
         }
-        let keys = &self.prepared.keys;
+        let keys = &Arc::clone(self.world.core().keys());
         let moved: Vec<u32> = match (self.fleet.holders(keys), next.holders(keys)) {
             (Some(before), Some(after)) => {
                 let stays = |key: &u32| {

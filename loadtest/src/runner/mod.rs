@@ -137,7 +137,10 @@ pub(crate) async fn run(site: &Scenario, prepared: Prepared, stage: &Stage) -> R
         what: scenario.name.clone(),
         why,
     })?;
-    let simulated = simulate_in_background(scenario, &prepared, Vec::new()).await?;
+    let simulated = match scenario.workloads.is_empty() {
+        true => simulate_in_background(scenario, &prepared, Vec::new()).await?,
+        false => Err("the simulation leaves out the named workloads".to_owned()),
+    };
     let world = Real::begin(scenario, &prepared, &behaviour, stage).await?;
     let mut run = Run::new(scenario, &prepared, &behaviour, world);
     run.started_unix_seconds = clock::unix_now()
@@ -200,7 +203,7 @@ pub(crate) async fn run(site: &Scenario, prepared: Prepared, stage: &Stage) -> R
             outcome.blame_evictions_for_moved_keys();
         }
     }
-    if outcome.measured.metastable {
+    if outcome.measured.metastable && scenario.workloads.is_empty() {
         let scenario = scenario.clone();
         let prepared = prepared.clone();
         let simulation = tokio::task::spawn_blocking(move || protected(scenario, &prepared));
@@ -252,6 +255,9 @@ pub(crate) fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<RunRe
 /// Simulates scenarios whose items expire for several times to live, so that they can be compared over whole
 /// periods. `None` if their items do not expire, or if one of them cannot be simulated for so long.
 pub(crate) fn over_whole_periods(scenarios: &[&Scenario]) -> Option<Vec<RunResult>> {
+    if scenarios.iter().any(|one| !one.workloads.is_empty()) {
+        return None;
+    }
     let period = scenarios.iter().filter_map(|one| periods::period(one)).max()?;
     let long = scenarios.iter().map(|one| periods::lengthened(one, period));
     let long: Vec<Scenario> = long.collect::<Option<_>>()?;
@@ -366,11 +372,18 @@ fn left_out(scenario: &Scenario, behaviour: &Behaviour) -> Vec<Remark> {
          set `cluster.members = true` for that."
             .to_owned()
     });
+    let names = Vec::from_iter(scenario.workloads.iter().map(|workload| workload.name.as_str())).join(", ");
+    let workloads = (!names.is_empty()).then(|| {
+        Caveat::NoWorkloads.with(&format!(
+            " ({names}), and the memory that they take. Real servers can hit far less."
+        ))
+    });
     options
         .into_iter()
         .chain(one_reader)
         .map(Remark::from)
         .chain(network)
+        .chain(workloads)
         .collect()
 }
 

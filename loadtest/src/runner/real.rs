@@ -14,13 +14,15 @@ use tokio::task::JoinSet;
 
 use super::observer::{self, EventLog};
 use super::watch::{self, SharedWatch, Watch};
-use super::world::{TICK, World, lookaside};
+use super::world::{TICK, World, early, lookaside};
 use super::{Prepared, Progress, RunError, Stage};
 use crate::clock;
 use crate::cluster::proxy::Passage;
 use crate::cluster::{Behaviour, Cluster, Memory, Needs, Pool, changes_pool};
+use crate::drive::clients::Clients;
 use crate::drive::io_driver::{IoDriver, nanos};
 use crate::drive::lookaside::Lookaside;
+use crate::drive::site::Site;
 use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::result::RunResult;
@@ -37,10 +39,12 @@ const SAID_CHARS: usize = 300;
 const STALL_MAX: Duration = Duration::from_millis(500);
 /// The time in which a running cluster reports an event or an eviction.
 const REPORT_SECONDS: f64 = 3.0;
+/// How often the end of a run looks whether the named workloads have their last replies.
+const SITE_POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Real<'a> {
     stage: &'a Stage,
-    driver: IoDriver<Lookaside>,
+    driver: IoDriver<Clients>,
     cluster: Cluster,
     connections: usize,
     /// The connections to nodes that were replaced, and to members that were drained. They stay open for the replies on their way.
@@ -58,6 +62,7 @@ pub(super) struct Real<'a> {
     tasks: JoinSet<()>,
     epoch: Instant,
     cpu_before: Option<u64>,
+    timeout: Duration,
     /// How late a timer may be, and whether one was later.
     stall_max: Duration,
     has_stalled: bool,
@@ -81,9 +86,12 @@ impl<'a> Real<'a> {
         let cluster = cluster.with_access(stage.access.clone());
         let epoch = clock::now();
         let core = lookaside(scenario, prepared, behaviour, &fleet, cluster.is_routed())?;
+        let site = Site::new(scenario, prepared.keys.prefix(), early(behaviour));
+        let mut clients = Clients::new(core, site);
+        clients.follow(&fleet)?;
         let mut world = Self {
             stage,
-            driver: IoDriver::new(core, epoch, scenario.load.timeout.0)?,
+            driver: IoDriver::new(clients, epoch, scenario.load.timeout.0)?,
             cluster,
             connections: usize::try_from(scenario.load.connections).unwrap_or(1),
             replaced_lines: Vec::new(),
@@ -97,6 +105,7 @@ impl<'a> Real<'a> {
             tasks: JoinSet::new(),
             epoch,
             cpu_before: service::system::cpu_nanos(std::process::id()),
+            timeout: scenario.load.timeout.0,
             stall_max: STALL_MAX.min(scenario.load.timeout.0 / 2),
             has_stalled: false,
         };
@@ -138,7 +147,7 @@ impl<'a> Real<'a> {
 
     async fn open(&self, lines: Range<usize>) -> Result<(), RunError> {
         self.driver.connected(lines.clone(), CONNECT_TIMEOUT).await?;
-        self.driver.with(|core, _| core.map_mut().lines.push(lines));
+        self.with(|core, _| core.map_mut().lines.push(lines));
         Ok(())
     }
 
@@ -166,7 +175,7 @@ impl<'a> Real<'a> {
 
     fn spread_clients(&self) {
         let lines = Vec::from_iter(self.machines.values().flat_map(Range::clone));
-        self.driver.with(|core, _| core.use_machines(lines));
+        self.with(|core, _| core.use_machines(lines));
     }
 
     /// Gives clients to the machines in the pool that run, and to no others.
@@ -219,11 +228,20 @@ impl World for Real<'_> {
     }
 
     fn core(&self) -> Ref<'_, Lookaside> {
-        self.driver.core()
+        Ref::map(self.driver.core(), |clients| &clients.lookaside)
     }
 
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R {
-        self.driver.with(change)
+        self.driver
+            .with(|clients, now| change(&mut clients.lookaside, now))
+    }
+
+    fn with_site(&self, change: impl FnOnce(&mut Site)) {
+        self.driver.with(|clients, _| change(&mut clients.site));
+    }
+
+    fn use_keys(&mut self, keys: Arc<KeySpace>, _fleet: &Fleet) {
+        self.keys = keys;
     }
 
     async fn wait(&mut self, until: Nanos) {
@@ -295,10 +313,10 @@ impl World for Real<'_> {
         self.cluster.start_successor(number).await?;
         self.watch.borrow_mut().follow(&self.cluster);
         if !self.cluster.is_routed() {
-            self.replaced_lines
-                .push(self.driver.core().map().lines[number].clone());
+            let old = self.core().map().lines[number].clone();
+            self.replaced_lines.push(old);
             self.connect(number).await?;
-            self.driver.with(|core, _| {
+            self.with(|core, _| {
                 let lines = &mut core.map_mut().lines;
                 let new = lines.pop().expect("just opened");
                 lines[number] = new;
@@ -327,7 +345,7 @@ impl World for Real<'_> {
     }
 
     async fn touch(&mut self, fleet: &Fleet, keys: &[u32], ttl: Option<u32>) -> Result<(), RunError> {
-        let owners = Arc::clone(&self.driver.core().map().owners);
+        let owners = Arc::clone(&self.core().map().owners);
         let has_copies = fleet.replicas().is_some();
         let mut scratch = Vec::new();
         let nodes = fleet.members().into_iter().map(|number| {
@@ -356,6 +374,7 @@ impl World for Real<'_> {
             None => self.cluster.set_pool(fleet).await?,
         }
         self.fleet.clone_from(fleet);
+        self.driver.with(|clients, _| clients.follow(fleet))?;
         self.follow_members(fleet).await
     }
 
@@ -418,8 +437,12 @@ impl World for Real<'_> {
     }
 
     async fn final_sample(&mut self) {
+        let deadline = self.now() + nanos(self.timeout + TICK);
+        while self.driver.core().site.is_waiting() && self.now() < deadline && !self.is_interrupted() {
+            self.pause(self.now() + nanos(SITE_POLL)).await;
+        }
         // The cluster may not have reported the cause of the last misses yet.
-        let last_loss = self.driver.core().last_loss().unwrap_or(f64::NEG_INFINITY);
+        let last_loss = self.core().last_loss().unwrap_or(f64::NEG_INFINITY);
         if let Ok(until) = Duration::try_from_secs_f64(last_loss + REPORT_SECONDS) {
             self.pause(nanos(until)).await;
         }
@@ -428,6 +451,7 @@ impl World for Real<'_> {
     }
 
     fn complete(&self, outcome: &mut RunResult) {
+        self.driver.core().site.report(outcome);
         outcome.nodes = self.watch.borrow().rows().to_vec();
         let now = service::system::cpu_nanos(std::process::id());
         let cpu = now

@@ -189,6 +189,8 @@ impl<'a, W: World> Run<'a, W> {
             core.recorder.begin_phase(now, name, phase.kind.text());
             (now, core.issued())
         });
+        self.world
+            .with_site(|site| site.begin_phase(name, phase.kind.text()));
         self.world.log(&format!("phase {name} ({})", phase.kind.text()));
         let length = self.length_of(number);
         let first_row = self.world.core().recorder.series().len();
@@ -478,6 +480,7 @@ impl<'a, W: World> Run<'a, W> {
                     .map(|capacity| capacity / self.prepared.one_in().max(1.0)),
             ),
             miss_limit: None,
+            workloads: Vec::new(),
             run,
             phases,
         };
@@ -494,7 +497,10 @@ impl<'a, W: World> Run<'a, W> {
             outcome.add_event(mark, label, at_seconds);
         }
         self.prepared.add_caveats(&mut outcome, core.issued());
-        outcome.add_caveats(left_out(self.scenario, self.behaviour));
+        // A real run of named workloads has no simulation that could leave something out.
+        if !W::IS_REAL || self.scenario.workloads.is_empty() {
+            outcome.add_caveats(left_out(self.scenario, self.behaviour));
+        }
         outcome.add_caveats(crate::model::jitter::range(self.scenario, self.behaviour));
         drop(core);
         self.world.complete(&mut outcome);

@@ -610,6 +610,18 @@ impl Lines<Ticket> for Servers {
         }
         self.answers.push((ticket, answer));
     }
+
+    /// A simulated server knows only the commands of the look-aside client.
+    fn other(
+        &mut self,
+        _line: usize,
+        _request: &[u8],
+        _expect: client::ReplyFormat,
+        ticket: Ticket,
+        _now: Nanos,
+    ) {
+        self.answers.push((ticket, Answer::Failed));
+    }
 }
 
 impl World for Simulated {
@@ -625,6 +637,12 @@ impl World for Simulated {
 
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R {
         change(&mut self.core.borrow_mut(), self.now.get())
+    }
+
+    fn use_keys(&mut self, keys: Arc<KeySpace>, fleet: &Fleet) {
+        self.servers.holders = fleet.holders(&keys);
+        self.servers.keys = keys;
+        self.servers.pending.clear();
     }
 
     async fn wait(&mut self, until: Nanos) {

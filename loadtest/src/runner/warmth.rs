@@ -150,6 +150,7 @@ fn why_not_warm(scenario: &Scenario) -> Option<&'static str> {
     match () {
         () if scenario.cluster.mode == Mode::Attach => Some("a running cluster holds the items of others"),
         () if scenario.replays() => Some("a trace does not say what its servers held"),
+        () if !scenario.workloads.is_empty() => Some("named workloads share the memory"),
         () if scenario.ranks_by_writes() => Some("the hot keys change with each set"),
         () if scenario.warm_start().is_some() => Some("its items are too many to store first"),
         () => None,

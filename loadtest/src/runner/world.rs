@@ -13,6 +13,7 @@ use crate::cluster::{Behaviour, Memory};
 use crate::drive::backing_store::BackingStore;
 use crate::drive::io_driver::nanos;
 use crate::drive::lookaside::{Lookaside, Map, Setup};
+use crate::drive::site::Site;
 use crate::fleet::Fleet;
 use crate::measure::causes::Observations;
 use crate::measure::recorder::Recorder;
@@ -20,6 +21,7 @@ use crate::measure::result::RunResult;
 use crate::model::jitter::client_jitter;
 use crate::scenario::{Mode, Scenario};
 use crate::workload::arrival::Nanos;
+use crate::workload::keyspace::KeySpace;
 use crate::workload::seed::stream;
 
 /// Time between two progress reports, and between two checks of a phase that waits for a steady hit rate.
@@ -34,6 +36,10 @@ pub(super) trait World {
     fn now(&self) -> Nanos;
     fn core(&self) -> Ref<'_, Lookaside>;
     fn with<R>(&self, change: impl FnOnce(&mut Lookaside, Nanos) -> R) -> R;
+    /// Acts on the clients of the named workloads, which a simulation does not have.
+    fn with_site(&self, _change: impl FnOnce(&mut Site)) {}
+    /// Lets `owners` and the servers use these names for the keys.
+    fn use_keys(&mut self, keys: Arc<KeySpace>, fleet: &Fleet);
     /// Waits until the load generator needs the caller to act or `until` is reached, but at most one `TICK`.
     async fn wait(&mut self, until: Nanos);
     /// Lets time pass while a closed loop sends nothing. `wait` would return at once.
@@ -73,6 +79,11 @@ pub(super) trait World {
     fn complete(&self, outcome: &mut RunResult);
 }
 
+/// The share by which the servers may shorten a TTL.
+pub(super) fn early(behaviour: &Behaviour) -> f64 {
+    f64::from(behaviour.server.ttl_jitter.permille) / 1000.0
+}
+
 /// Builds the look-aside client that generates a scenario's load.
 pub(super) fn lookaside(
     scenario: &Scenario,
@@ -95,7 +106,7 @@ pub(super) fn lookaside(
         on_error: workload.on_error,
         ttl: workload.ttl.clone(),
         jitter: 0.0,
-        early: f64::from(behaviour.server.ttl_jitter.permille) / 1000.0,
+        early: early(behaviour),
         multiget: usize::try_from(workload.multiget).unwrap_or(1),
         lens_fixed: prepared.lens_fixed,
         backing: BackingStore::new(&scenario.backend, stream(scenario.seed, "backing store", 0)),

@@ -8,7 +8,7 @@ macro_rules! builtins {
 }
 
 builtins! {
-    "smoke" "members" "resize" "resize-warm" "lose-node" "rolling" "replicas" "replace-all" "lose-zone" "full-nodes" "full-resize"
+    "smoke" "members" "site" "resize" "resize-warm" "lose-node" "rolling" "replicas" "replace-all" "lose-zone" "full-nodes" "full-resize"
     "flush-all" "trace-c52" "hash-shootout" "ttl" "hot-key" "metastable" "capacity-search"
 }
 

@@ -10,18 +10,16 @@ use serde::Deserialize;
 use service::nearest;
 
 use super::overrides::{Overrides, Result, flag_origin};
-use super::words::{Time, count};
+use super::words::{Time, VALUE_SIZE_MAX, count};
 use super::{
     Action, Backend, ClusterSpec, Event, KEYS_MAX, Length, Load, Loop, Mode, Need, NodeRef, Nodes, Offset,
     Phase, PhaseKind, Popularity, RouterSpec, Scenario, Search, Threshold, UNSAMPLED_KEYS_MAX,
-    UNSAMPLED_RATE_MAX, Workload, de, members, name_of, threshold,
+    UNSAMPLED_RATE_MAX, Workload, de, members, name_of, threshold, workloads,
 };
 use crate::document::diagnostic::{Diagnostic, Origin, one_of};
 use crate::document::tree::{Entry, Node, Value};
 use crate::quantity;
 
-/// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
-const OVERSIZED_MAX: f64 = 0.1;
 /// The smallest allowed `time_scale` factor.
 const TIME_SCALE_MIN: f64 = 0.000_001;
 const TIME_SCALE_MAX: f64 = 10_000.0;
@@ -40,6 +38,9 @@ struct File {
     cluster: ClusterSpec,
     #[serde(default)]
     workload: Workload,
+    /// `workloads::read` reads these, because their order and their places matter.
+    #[serde(default, rename = "workloads")]
+    _workloads: serde::de::IgnoredAny,
     #[serde(default)]
     load: Load,
     #[serde(default)]
@@ -163,6 +164,7 @@ pub(super) fn scenario(root: &Node, overrides: &Overrides) -> Result<Scenario> {
         seed: file.seed,
         cluster: file.cluster,
         workload: with_scaled_ttl(file.workload, scale, &places)?,
+        workloads: workloads::read(root, &phases, scale)?,
         load: file.load,
         backend: file.backend,
         search: file.search,
@@ -281,6 +283,17 @@ fn events(
                 one_of(name, &names),
             ));
         }
+        if let Action::NewPrefix { workload: Some(name) } = &entry.action
+            && places.0.get("workloads").and_then(|all| all.get(name)).is_none()
+        {
+            let expected =
+                "expected the NAME of a table [workloads.NAME], or no `workload` for the keys of [workload]";
+            return Err(wrong(
+                "workload",
+                format!("no workload is called `{name}`"),
+                expected.to_owned(),
+            ));
+        }
         let item = places.0.get("event").and_then(|list| list.items().get(number));
         let text = item.map_or_else(String::new, Node::inline);
         if entry.count > 1 && matches!(entry.action.node(), Some(NodeRef::Name(_))) {
@@ -357,12 +370,13 @@ fn check_load(
         (
             "value_size",
             &workload.value_size,
-            f64::from(1 << 20),
+            VALUE_SIZE_MAX,
             "expected at most 1 MiB, the usual limit of an item",
         ),
     ] {
-        let share = sizes.0.share_above(most);
-        if share > OVERSIZED_MAX && !matches!(workload.popularity, Popularity::Trace { .. }) {
+        if let Some(share) = sizes.oversized(most)
+            && !matches!(workload.popularity, Popularity::Trace { .. })
+        {
             let message = format!("{:.0} % of these sizes are too large", share * 100.0);
             return places.refuse(&["workload", setting], &message, expected);
         }
@@ -402,6 +416,7 @@ fn check_size(scenario: &Scenario, places: &Places<'_>) -> Result<()> {
         () if scenario.cluster.mode == Mode::Attach => "on a running cluster",
         () if scenario.search.is_some() => "in a search",
         () if scenario.replays() => "of a trace",
+        () if !scenario.workloads.is_empty() => "beside named workloads",
         () => return Ok(()),
     };
     let (setting, keys) = match &scenario.workload.popularity {
@@ -515,7 +530,14 @@ fn thresholds(
 }
 
 fn one_threshold(expr: String, why: String, place: &Origin, scenario: &Scenario) -> Result<Threshold> {
-    match threshold::parse(&expr, &scenario.phases) {
+    match threshold::parse(&expr, &scenario.phases, &scenario.workloads) {
+        Ok(condition) if condition.asks_prediction() && !scenario.workloads.is_empty() => {
+            Err(Diagnostic::new(
+                place,
+                "a run with named workloads has no simulation to compare with",
+                "expected a threshold without `predicted`",
+            ))
+        }
         Ok(condition) => Ok(Threshold { expr, why, condition }),
         Err(mistake) => {
             // Point at the error inside the expression, unless escapes have shifted the offsets.
@@ -537,14 +559,7 @@ fn phase(
     before: &[Phase],
 ) -> std::result::Result<Phase, (&'static str, String, &'static str)> {
     let name = entry.name;
-    let letters = name
-        .chars()
-        .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if !letters
-        || !name.starts_with(|c: char| c.is_ascii_lowercase())
-        || name == "t"
-        || threshold::is_taken(&name)
-    {
+    if name == "t" || !threshold::is_free_name(&name) {
         let expected = "expected a lower-case letter, then letters, digits or _, and neither `t` nor a word like `and`: names are used in expressions";
         return Err(("name", format!("`{name}` cannot name a phase"), expected));
     }

@@ -79,7 +79,8 @@ fn each_setting_is_in_the_manual_with_its_default() {
     for (table, set) in TABLES {
         for key in offered(set, &format!("{table}zzzzzz=1")) {
             let path = format!("{table}{key}");
-            let is_table = TABLES.iter().any(|(table, _)| *table == format!("{path}.")) || path == "event";
+            let is_table = TABLES.iter().any(|(table, _)| *table == format!("{path}."))
+                || matches!(path.as_str(), "event" | "workloads");
             match second_cell(&path, "## Settings") {
                 // The sections have headings, and events have the same names.
                 _ if is_table && table.is_empty() => {}

@@ -11,6 +11,7 @@ pub(crate) mod threshold;
 mod unused;
 mod warm_up;
 mod words;
+mod workloads;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,6 +24,7 @@ pub(crate) use self::read::{check_only, from_text, load};
 pub(crate) use self::words::TIME_MAX;
 pub(crate) use self::words::{Bucket, Bytes, Latency, Size, Time, TtlShare};
 use self::words::{between, count, one, parsed, share, ttl, yes};
+pub(crate) use self::workloads::NamedWorkload;
 pub(crate) use crate::document::{Diagnostic, Origin, Source};
 use crate::workload::arrival::Arrival;
 
@@ -43,6 +45,8 @@ pub(crate) struct Scenario {
     pub seed: u64,
     pub cluster: ClusterSpec,
     pub workload: Workload,
+    /// The traffic beside `workload`.
+    pub workloads: Vec<NamedWorkload>,
     pub load: Load,
     pub backend: Backend,
     pub search: Option<Search>,
@@ -456,6 +460,8 @@ pub(crate) enum Action {
     Expire { rank: Option<u64> },
     /// Shifts every key's popularity rank by `rotate`. Without it, reshuffles all ranks.
     Popularity { rotate: Option<u64> },
+    /// Gives all keys of a named workload, or else of `[workload]`, a prefix that they never had, as a deploy does.
+    NewPrefix { workload: Option<String> },
     /// Changes the request rate to `rate`, ramping linearly for the duration `over`.
     Load {
         #[serde(deserialize_with = "between::<_, 1, 100_000_000>")]
@@ -622,6 +628,7 @@ impl Action {
             Self::Network { .. } => "network",
             Self::Expire { .. } => "expire",
             Self::Popularity { .. } => "popularity",
+            Self::NewPrefix { .. } => "new_prefix",
             Self::Load { .. } => "load",
             Self::Backend { .. } => "backend",
             Self::Exec { .. } => "exec",
@@ -634,7 +641,11 @@ impl Action {
     pub(crate) fn touches_cluster(&self) -> bool {
         !matches!(
             self,
-            Self::Load { .. } | Self::Backend { .. } | Self::Popularity { .. } | Self::Mark { .. }
+            Self::Load { .. }
+                | Self::Backend { .. }
+                | Self::Popularity { .. }
+                | Self::NewPrefix { .. }
+                | Self::Mark { .. }
         )
     }
 
@@ -706,6 +717,7 @@ impl Scenario {
         let workload = &self.workload;
         // The trace has not been read yet, so assume that it writes.
         let writes = workload.fill != Fill::None
+            || !self.workloads.is_empty()
             || workload.mix.get < 1.0
             || matches!(workload.popularity, Popularity::Trace { .. });
         (self.cluster.mode == Mode::Attach && writes).then_some("loadtest:")

@@ -26,7 +26,7 @@ fn with(set: &[&str]) -> Overrides {
 
 #[test]
 fn every_built_in_is_valid_and_the_same_when_written_out() {
-    assert_eq!(builtin::names().len(), 18);
+    assert_eq!(builtin::names().len(), 19);
     for name in builtin::names() {
         let scenario =
             load(&format!("builtin:{name}"), &Overrides::default()).unwrap_or_else(|error| panic!("{error}"));

@@ -46,7 +46,8 @@ impl Scenario {
             (None, Offset::Requests(after)) => after as f64 >= requests,
         });
         let is_known = self.cluster.mode != Mode::Attach && !self.replays() && !self.ranks_by_writes();
-        (is_first && is_known).then_some(number)
+        // The items of `[workload]` alone would take memory that they never get beside named workloads.
+        (is_first && is_known && self.workloads.is_empty()).then_some(number)
     }
 
     /// The length of a steady warm-up after a warm start.

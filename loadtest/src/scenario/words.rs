@@ -15,6 +15,11 @@ use crate::workload::sizes::Distribution;
 /// The longest duration that a scenario may specify.
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
+/// The share of generated keys or values that may be too large. They are the tail of a distribution, and are cut.
+const OVERSIZED_MAX: f64 = 0.1;
+/// The usual limit of an item, in bytes.
+pub(super) const VALUE_SIZE_MAX: f64 = (1 << 20) as f64;
+
 /// A duration, such as `"30s"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Time(pub Duration);
@@ -48,6 +53,11 @@ pub(crate) struct Bucket {
 impl Size {
     pub(super) fn fixed(bytes: f64) -> Self {
         Self(Distribution::Fixed(bytes))
+    }
+
+    /// The share of the sizes above `most` bytes, if that is more than the tail of a distribution.
+    pub(super) fn oversized(&self, most: f64) -> Option<f64> {
+        Some(self.0.share_above(most)).filter(|share| *share > OVERSIZED_MAX)
     }
 }
 

@@ -8,8 +8,8 @@ use super::sizes::draw_len;
 
 /// Maximum length of a generated value. It stays below memcached's default item limit of 1 MiB, which
 /// includes the item header.
-const VALUE_LEN_MAX: u32 = 1_000_000;
-const KEY_LEN_MAX: u32 = 250;
+pub(crate) const VALUE_LEN_MAX: u32 = 1_000_000;
+pub(crate) const KEY_LEN_MAX: u32 = 250;
 /// The length of a key in a recording.
 const UNREAD_KEY_LEN: usize = 16;
 
@@ -84,18 +84,22 @@ impl KeySpace {
         }
     }
 
-    /// Adds a prefix to all keys. Returns `None` if a key would exceed 250 bytes.
+    /// Adds to the prefix of all keys. Returns `None` if a key would exceed 250 bytes.
     #[must_use]
     pub(crate) fn behind(mut self, prefix: &str) -> Option<Self> {
         if let Texts::Listed { ends, .. } = &self.texts {
             let starts = std::iter::once(&0).chain(ends);
             let longest = starts.zip(ends).map(|(start, end)| end - start).max();
-            if longest.unwrap_or(0) as usize + prefix.len() > KEY_LEN_MAX as usize {
+            if longest.unwrap_or(0) as usize + self.prefix.len() + prefix.len() > KEY_LEN_MAX as usize {
                 return None;
             }
         }
-        self.prefix = prefix.into();
+        self.prefix.extend_from_slice(prefix.as_bytes());
         Some(self)
+    }
+
+    pub(crate) fn prefix(&self) -> &[u8] {
+        &self.prefix
     }
 
     #[must_use]

@@ -14,3 +14,8 @@ ls reports/gate-*/{report.html,run.json}
 
 cp -r reports/gate-* baseline
 run 'hearth compare'
+
+block 'name = "shop"' >shop.toml
+run 'shop.toml --out' 's/$/ --time-scale 0.1 --no-thresholds/'
+hearth check shop.toml
+grep -q 'Workload “sessions”' reports/shop-*/summary.md

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::task::Waker;
 
 use bytes::BytesMut;
+use client::ReplyFormat;
 use tokio::net::tcp::OwnedWriteHalf;
 
 use super::requests::{Item, Requests};
@@ -52,6 +53,8 @@ pub(crate) trait Lines<T> {
     fn multiget(&mut self, line: usize, keys: impl FnMut(&mut BytesMut) -> Option<T>, now: Nanos);
     fn set(&mut self, line: usize, item: &Item<'_>, value: impl FnOnce(&mut BytesMut), ticket: T, now: Nanos);
     fn delete(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos);
+    /// Sends any other request with one reply. `request` lacks its last line end.
+    fn other(&mut self, line: usize, request: &[u8], expect: ReplyFormat, ticket: T, now: Nanos);
 }
 
 impl<T: Copy> Connections<T> {
@@ -138,6 +141,12 @@ impl<T: Copy> Lines<T> for Connections<T> {
     fn delete(&mut self, line: usize, key: &[u8], ticket: T, now: Nanos) {
         if let Some(requests) = self.requests(line, ticket) {
             requests.delete(key, ticket, now);
+        }
+    }
+
+    fn other(&mut self, line: usize, request: &[u8], expect: ReplyFormat, ticket: T, now: Nanos) {
+        if let Some(requests) = self.requests(line, ticket) {
+            requests.other(request, expect, ticket, now);
         }
     }
 }

@@ -69,6 +69,10 @@ pub(crate) trait Core {
     /// Handles the reply to a request other than a get, such as a set or a delete.
     fn done(&mut self, at: At, ticket: Self::Ticket, reply: ReplyKind);
     fn failed(&mut self, at: At, ticket: Self::Ticket, why: Failure);
+    /// Handles the new value that an `incr` has returned.
+    fn number(&mut self, at: At, ticket: Self::Ticket, _number: u64) {
+        self.failed(at, ticket, Failure::Nonsense);
+    }
     /// The get missed and this client won the lease. It must fill the key with this cas unique.
     fn won(&mut self, at: At, ticket: Self::Ticket, _cas: u64) {
         self.failed(at, ticket, Failure::Nonsense);

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use cache_node::embedded::Jitter;
 
 use super::ttl::earliest_expiry;
-use super::{Lookaside, Map, Pace, Return, TraceTime};
+use super::{Lookaside, Map, Pace, Return, Sight, TraceTime};
 use crate::drive::other_keys::{SiteInFlight, SiteQueue};
 use crate::drive::source::Source;
 use crate::measure::outcome::{Row, Span};
 use crate::measure::result::{Database, Load};
 use crate::scenario::Backend;
 use crate::workload::arrival::Nanos;
+use crate::workload::keyspace::KeySpace;
 use crate::workload::popularity::Shift;
 use crate::workload::sizes::Distribution;
 
@@ -123,6 +124,10 @@ impl Lookaside {
         self.mark = u64::MAX;
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.running
+    }
+
     /// Sets the request count at which the load generator notifies the run. See [`Lookaside::at_mark`].
     pub(crate) fn set_mark(&mut self, issued: u64) {
         self.mark = issued;
@@ -175,6 +180,21 @@ impl Lookaside {
     /// Changes which keys are popular.
     pub(crate) fn shift_popularity(&mut self, shift: Shift) {
         self.source.shift(shift);
+    }
+
+    pub(crate) fn keys(&self) -> &Arc<KeySpace> {
+        &self.keys
+    }
+
+    /// Gives each key a name under which it was never stored. Its version goes on, as its row in the database does.
+    pub(crate) fn rename(&mut self, keys: Arc<KeySpace>, owners: Arc<[u16]>, now: Nanos) {
+        for key in 0..keys.len() {
+            self.states[key as usize].stored = false;
+            self.saw(key, Sight::Absent, now);
+        }
+        self.keys = keys;
+        self.map.owners = owners;
+        self.renamed_at = now;
     }
 
     /// Changes the backing store's settings. `None` keeps the current value.

@@ -27,6 +27,7 @@ use self::history::History;
 use self::presence::{Presence, Sight};
 pub(crate) use self::replay::{Held, Script};
 use self::replay::{Preload, TraceTime};
+pub(crate) use self::ttl::earliest_expiry;
 use self::warm_start::WarmStart;
 use super::backing_store::BackingStore;
 use super::io_driver::{At, Core, Failure, Lines};
@@ -45,7 +46,7 @@ const LEASE_RETRY: Nanos = 10_000_000;
 /// Delay before retrying a failed backing store read. The scenario sets the number of retries.
 const BACKOFF: Nanos = 10_000_000;
 /// Maximum number of wrong or stale values described in the report. Further ones are only counted.
-const EXAMPLES_MAX: usize = 20;
+pub(super) const EXAMPLES_MAX: usize = 20;
 
 /// How requests are paced: on a schedule (open loop), or with a fixed number in flight (closed loop).
 #[derive(Debug)]
@@ -336,6 +337,8 @@ pub(crate) struct Lookaside {
     /// The key and the version of the first writes that timed out.
     abandoned: HashSet<(u32, u32)>,
     named: Vec<u8>,
+    /// When the keys got their current prefix.
+    renamed_at: Nanos,
 }
 
 /// Measures the time from a node's restart to its first hit. It includes startup and the time until routers
@@ -395,6 +398,7 @@ impl Lookaside {
             examples: Vec::new(),
             abandoned: HashSet::new(),
             named: Vec::new(),
+            renamed_at: 0,
         }
     }
 }

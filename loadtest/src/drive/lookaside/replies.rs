@@ -196,7 +196,7 @@ impl Lookaside {
 
     pub(super) fn stored(&mut self, now: Nanos, ticket: Ticket) {
         let state = &mut self.states[ticket.key as usize];
-        if ticket.version >= state.stored_version {
+        if ticket.version >= state.stored_version && ticket.sent >= self.renamed_at {
             state.stored_version = ticket.version;
             state.stored = true;
             state.deleted = false;

@@ -1,7 +1,5 @@
 //! Builds the look-aside client's requests and tickets, and picks their connections.
 
-use std::ops::Range;
-
 use super::ttl::draw;
 use super::{Fate, KeyState, Kind, Lookaside, NO_TTL, Sight, Ticket};
 use crate::drive::io_driver::{Item, Lines};
@@ -135,10 +133,10 @@ impl Lookaside {
         let mut rest = &batch[..];
         while let Some(request) = rest.first() {
             let line = self.line_of_get(request.key, self.issued);
-            let target = self.lines_of(request.key);
+            let target = self.target_of(request.key);
             let together = rest
                 .iter()
-                .take_while(|other| self.lines_of(other.key) == target)
+                .take_while(|other| self.target_of(other.key) == target)
                 .count();
             let (part, others) = rest.split_at(together);
             rest = others;
@@ -290,24 +288,28 @@ impl Lookaside {
     }
 
     fn line_by(&self, key: u32, choice: u64) -> usize {
+        self.line_to(self.target_of(key), choice)
+    }
+
+    /// Picks a connection to a node, or to the routers if there are any. Their `target` is 0.
+    pub(crate) fn line_to(&self, target: usize, choice: u64) -> usize {
         #[expect(
             clippy::cast_possible_truncation,
             reason = "a remainder below the number of lines"
         )]
         let place = |lines: usize| (mix(choice) % lines.max(1) as u64) as usize;
-        let lines = self.lines_of(key);
+        let lines = &self.map.lines[target];
         match self.machine_lines.len() {
             0 => lines.start + place(lines.len()),
             count => self.machine_lines[place(count)],
         }
     }
 
-    fn lines_of(&self, key: u32) -> &Range<usize> {
-        let target = if self.map.router {
+    fn target_of(&self, key: u32) -> usize {
+        if self.map.router {
             0
         } else {
             usize::from(self.map.owners[key as usize])
-        };
-        &self.map.lines[target]
+        }
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn draw(ttl: Option<&Ttl>, jitter: Jitter, random: &mut Random) -> u3
     clippy::cast_sign_loss,
     reason = "floats saturate"
 )]
-pub(super) fn earliest_expiry(now: Nanos, ttl: u32, early: f64) -> u32 {
+pub(crate) fn earliest_expiry(now: Nanos, ttl: u32, early: f64) -> u32 {
     if ttl == 0 {
         return 0;
     }

@@ -98,6 +98,14 @@ fn in_circumstances(comparison: &Comparison, run: &RunResult) -> Judged {
     let judged = by_values(comparison, run);
     match judged.end {
         ThresholdEnd::Void => judged,
+        // Their items take memory, so real servers can end any comparison otherwise.
+        _ if run.caveat(Caveat::NoWorkloads).is_some() => {
+            const WHY: &str = "a simulation has no named workloads";
+            match judged.value.is_empty() {
+                true => Judged::without_values(ThresholdEnd::Void, WHY),
+                false => judged.void(WHY),
+            }
+        }
         _ if let Some(why) = doubt_of_sample(comparison, run) => judged.void(why),
         // Nothing excuses a wrong or an outdated value.
         _ if has(comparison, Scaling::AsSeen) => judged,
@@ -122,7 +130,12 @@ fn is_disturbed(comparison: &Comparison, run: &RunResult) -> bool {
             by_values(comparison, &calm).end != ThresholdEnd::Failed
         }
         // Without a simulation, only failed requests show that the machine has changed the counts.
-        None => run.measured.run.totals.failed() > 0,
+        None => {
+            let of_workloads = run.measured.workloads.iter().map(|workload| &workload.run);
+            of_workloads
+                .chain([&run.measured.run])
+                .any(|span| span.totals.failed() > 0)
+        }
     }
 }
 

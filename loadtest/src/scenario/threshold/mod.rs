@@ -4,7 +4,7 @@
 //! condition = comparison { "and" comparison }        comparison = sum ( "<" | "<=" | ">" | ">=" | "==" | "!=" ) sum
 //! sum       = product { ( "+" | "-" ) product }      product    = factor { ( "*" | "/" ) factor }
 //! factor    = NUMBER [ UNIT ] | "never" | "true" | "false" | METRIC | ( "abs" | "min" | "max" ) "(" sum { "," sum } ")" | "(" sum ")"
-//! METRIC    = [ PHASE "." ] [ "predicted." ] NAME
+//! METRIC    = [ PHASE "." ] [ "predicted." | WORKLOAD "." ] NAME
 //! ```
 //!
 //! Checked against the metrics before anything runs, evaluated over the `Outcome` afterwards. A metric that was not measured fails its
@@ -18,11 +18,12 @@ use std::ops::Range;
 use service::nearest;
 
 pub(crate) use self::judge::{is_hindered_by_sample, judge};
-use super::Phase;
+use super::{NamedWorkload, Phase};
 use crate::document::diagnostic::one_of;
 
 use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::Outcome;
+use crate::measure::workloads::{Kind, scope};
 use crate::program;
 use crate::quantity;
 
@@ -47,6 +48,7 @@ pub(crate) struct Condition(Vec<(Term, &'static str, Term)>);
 enum Term {
     Number(f64, Written),
     Metric {
+        /// Empty for the whole run. For a named workload, this is its [`scope`].
         phase: String,
         predicted: bool,
         metric: &'static Metric,
@@ -64,9 +66,12 @@ enum Written {
     Explicit,
 }
 
-/// Whether the name is an expression keyword, which a phase may not use.
-pub(super) fn is_taken(name: &str) -> bool {
-    WORDS.contains(&name)
+/// Whether expressions can use this as the name of a phase or a workload.
+pub(super) fn is_free_name(name: &str) -> bool {
+    let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    name.chars().all(is_letter)
+        && name.starts_with(|c: char| c.is_ascii_lowercase())
+        && !WORDS.contains(&name)
 }
 
 impl Term {
@@ -164,12 +169,13 @@ impl Condition {
     }
 }
 
-/// Parses a threshold expression, resolving phase names against `phases`.
-pub(crate) fn parse(text: &str, phases: &[Phase]) -> Result<Condition, Mistake> {
+/// Parses a threshold expression, which may name these phases and workloads.
+pub(crate) fn parse(text: &str, phases: &[Phase], workloads: &[NamedWorkload]) -> Result<Condition, Mistake> {
     let mut parser = Parser {
         text,
         at: 0,
         phases,
+        workloads,
         depth: 0,
     };
     let mut comparisons = Vec::new();
@@ -198,6 +204,7 @@ struct Parser<'a> {
     text: &'a str,
     at: usize,
     phases: &'a [Phase],
+    workloads: &'a [NamedWorkload],
     depth: usize,
 }
 
@@ -335,6 +342,47 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Resolves `METRIC` of a workload.
+    fn metric_of(&mut self, phase: &str, workload: &NamedWorkload, name: &str) -> Result<Term, Mistake> {
+        let names = Vec::from_iter(workload.kind.metrics());
+        let Some(metric) = find(name).filter(|_| names.contains(&name)) else {
+            let is_phase = |word| self.phases.iter().any(|phase| phase.name == word);
+            let expected = match name.split_once('.') {
+                Some((first, _)) if is_phase(first) => "expected PHASE.WORKLOAD.METRIC".to_owned(),
+                _ => one_of(name, &names),
+            };
+            return Err(self.mistake(
+                format!("workload `{}` has no metric `{name}`", workload.name),
+                expected,
+            ));
+        };
+        Ok(Term::Metric {
+            phase: scope(phase, &workload.name),
+            predicted: false,
+            metric,
+        })
+    }
+
+    /// Refuses a metric that only a kind of workload has which the scenario lacks.
+    fn measurable(&mut self, term: Term) -> Result<Term, Mistake> {
+        let Term::Metric { metric, .. } = &term else {
+            return Ok(term);
+        };
+        let needed = Kind::ALL
+            .into_iter()
+            .find(|kind| kind.own_metrics().contains(&metric.name));
+        match needed {
+            Some(kind) if self.workloads.iter().all(|workload| workload.kind != kind) => Err(self.mistake(
+                format!("no workload measures `{}`", metric.name),
+                format!(
+                    "expected a table [workloads.NAME] with kind = \"{}\"",
+                    kind.text()
+                ),
+            )),
+            _ => Ok(term),
+        }
+    }
+
     /// Resolves a word as `PHASE.METRIC` if such a phase exists. Otherwise it names a metric of the whole
     /// run, and may also contain a dot.
     fn metric(&mut self, word: &str) -> Result<Term, Mistake> {
@@ -350,11 +398,18 @@ impl<'a> Parser<'a> {
             })
         };
         let of_phase = of_phases.next();
+        let (phase, rest) = of_phase.unwrap_or(("", word));
+        let workloads = self.workloads;
+        if let Some((first, name)) = rest.split_once('.')
+            && let Some(workload) = workloads.iter().find(|workload| workload.name == first)
+        {
+            return self.metric_of(phase, workload, name);
+        }
         if let Some(term) = of_phase
             .and_then(|(phase, rest)| read(phase, rest))
             .or_else(|| read("", word))
         {
-            return Ok(term);
+            return self.measurable(term);
         }
         // `servise.p99` is a misspelt metric, and `after.p99` names a phase.
         let before = |end: &str| {
@@ -369,7 +424,8 @@ impl<'a> Parser<'a> {
             && read("", rest).is_some()
             && nearest(phase, before(rest)).is_none()
         {
-            let phases = Vec::from_iter(self.phases.iter().map(|phase| phase.name.as_str()));
+            let mut phases = Vec::from_iter(self.phases.iter().map(|phase| phase.name.as_str()));
+            phases.extend(workloads.iter().map(|workload| workload.name.as_str()));
             return Err(self.mistake(format!("unknown phase `{phase}`"), one_of(phase, &phases)));
         }
         let name = of_phase.map_or(word, |(_, rest)| rest);
@@ -428,7 +484,7 @@ mod tests {
     }
 
     fn end(expr: &str, outcome: &Outcome) -> (ThresholdEnd, String) {
-        let condition = parse(expr, &phases()).unwrap_or_else(|mistake| panic!("{expr}: {mistake:?}"));
+        let condition = parse(expr, &phases(), &[]).unwrap_or_else(|mistake| panic!("{expr}: {mistake:?}"));
         let threshold = Threshold {
             expr: expr.to_owned(),
             why: String::new(),
@@ -469,7 +525,7 @@ mod tests {
             ("p99 < 5s and p50 < 0.002 and p100 < never", None),
             ("elapsed < 90", None),
         ] {
-            let warning = parse(expr, &phases()).unwrap().missing_units().next();
+            let warning = parse(expr, &phases(), &[]).unwrap().missing_units().next();
             assert_eq!(warning.is_some(), expected.is_some(), "{expr}");
             assert!(
                 warning.unwrap_or_default().contains(expected.unwrap_or_default()),
@@ -573,13 +629,13 @@ mod tests {
             ("hit_rate >", 10, "a metric"),
             ("max hit_rate > 1", 4, "max("),
         ] {
-            let mistake = parse(expr, &phases()).unwrap_err();
+            let mistake = parse(expr, &phases(), &[]).unwrap_err();
             assert_eq!(mistake.span.start, at, "{expr}: {mistake:?}");
             let told = format!("{} {}", mistake.message, mistake.expected);
             assert!(told.contains(says), "{expr}: {told}");
         }
         let deep = "(".repeat(1_000);
-        assert!(parse(&deep, &phases()).unwrap_err().message.contains("deep"));
+        assert!(parse(&deep, &phases(), &[]).unwrap_err().message.contains("deep"));
     }
 
     #[test]

@@ -55,7 +55,8 @@ impl Term {
                 predicted,
                 metric,
             } => {
-                let of = [phase.as_str(), if *predicted { "forecast" } else { "" }];
+                let scope = phase.replace('.', ", ");
+                let of = [scope.as_str(), if *predicted { "forecast" } else { "" }];
                 let of: Vec<&str> = of.into_iter().filter(|word| !word.is_empty()).collect();
                 let of = if of.is_empty() {
                     String::new()
@@ -149,7 +150,7 @@ mod tests {
                 "Misses above the usual number, until the hit rate was back < 10",
             ),
         ] {
-            assert_eq!(parse(expr, &phases).unwrap().words(), words, "{expr}");
+            assert_eq!(parse(expr, &phases, &[]).unwrap().words(), words, "{expr}");
         }
     }
 }

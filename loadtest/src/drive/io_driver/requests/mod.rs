@@ -140,6 +140,11 @@ impl<T: Copy> Requests<T> {
         self.wait(ReplyFormat::Delete, ticket, now);
     }
 
+    pub(super) fn other(&mut self, request: &[u8], expect: ReplyFormat, ticket: T, now: Nanos) {
+        self.line(&[request]);
+        self.wait(expect, ticket, now);
+    }
+
     fn line(&mut self, words: &[&[u8]]) {
         for word in words {
             self.out.extend_from_slice(word);
@@ -256,6 +261,10 @@ fn answer<C: Core>(
             _ if failed => core.failed(at, ticket, Failure::Refused),
             (_, ReplyFormat::Retrieval) => core.miss(at, ticket),
             (_, ReplyFormat::MetaGet) => leased(core, at, ticket, body),
+            (_, ReplyFormat::Arith) if kind == ReplyKind::Number => match responses(body).next() {
+                Some(Response::Number(number)) => core.number(at, ticket, number),
+                _ => core.failed(at, ticket, Failure::Nonsense),
+            },
             _ => core.done(at, ticket, kind),
         }
     }
