@@ -1,6 +1,7 @@
 //! Runs scenarios with named workloads and new prefixes on real servers. Each expected figure follows from the number of
 //! keys alone, so none depends on the machine's speed.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -112,7 +113,7 @@ fn a_simulation_judges_no_site_and_says_what_it_leaves_out() {
 }
 
 #[test]
-fn a_new_prefix_costs_one_read_for_each_key() {
+fn a_new_prefix_costs_one_read_for_each_key_and_the_reports_are_private() {
     let deploys = r#"
         workload = { keys = 100, popularity = "uniform" }
         load = { mode = "closed", connections = 2, pipeline = 16, timeout = "30s" }
@@ -128,4 +129,8 @@ fn a_new_prefix_costs_one_read_for_each_key() {
         ]"#;
     let run = Run::of("", deploys, &[]);
     assert_eq!(run.ends(), ["held", "held"], "{}", run.told);
+    for name in ["run.json", "report.html", "summary.txt"] {
+        let mode = run.file(name).metadata().expect(name).permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{name}");
+    }
 }

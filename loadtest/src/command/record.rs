@@ -136,7 +136,7 @@ async fn record(args: &RecordArgs, nodes: &[Observed], fleet: &[Observed]) -> Re
     let text = taken.replicas.added_to(&taken.about.added_to(&text));
     let text = taken.layout.added_to(&text);
     keep_earlier(&args.out)?;
-    crate::report::write_private(&args.out, &text).map_err(|error| error.to_string())?;
+    crate::report::write(&args.out, &text).map_err(|error| error.to_string())?;
     let sum = |of: fn(&Recording) -> u64| taken.recordings.iter().map(of).sum::<u64>();
     let gets = sum(|recording| recording.gets);
     let hits = sum(|recording| recording.hits);

@@ -9,6 +9,7 @@ use super::output::{self, Content};
 use crate::exit::Exit;
 use crate::program;
 use crate::quantity;
+use crate::workload::keyspace::KEY_LEN_MAX;
 use crate::workload::trace::{HEADER, Line, Op, Row, Trace, write_row};
 
 /// Cache sizes for which the hit rate is printed, as fractions of the distinct keys.
@@ -84,19 +85,17 @@ pub(crate) fn main(args: &TraceArgs) -> Exit {
     match &args.what {
         What::Stat(_) => super::print(&stat(&trace, &missed)),
         What::Head { .. } | What::Convert { out: None, .. } => super::print(&csv(&trace, &missed)),
-        What::Convert { out: Some(path), .. } => {
-            match crate::report::write_private(path, &csv(&trace, &missed)) {
-                Ok(()) => super::print(&format!(
-                    "{} rows: {}\n",
-                    count(trace.rows.len() as u64),
-                    path.display()
-                )),
-                Err(error) => {
-                    eprintln!("{}: {error}", program::name());
-                    Exit::RunError
-                }
+        What::Convert { out: Some(path), .. } => match crate::report::write(path, &csv(&trace, &missed)) {
+            Ok(()) => super::print(&format!(
+                "{} rows: {}\n",
+                count(trace.rows.len() as u64),
+                path.display()
+            )),
+            Err(error) => {
+                eprintln!("{}: {error}", program::name());
+                Exit::RunError
             }
-        }
+        },
     }
 }
 
@@ -143,6 +142,12 @@ fn cell(key: &[u8]) -> String {
             }
         }
         out += &escaped(chunk.invalid());
+    }
+    // The escapes must not make it too long for a key. A hash keeps such keys apart.
+    if out.len() > KEY_LEN_MAX as usize {
+        let hash = format!("~{:016x}", xxhash_rust::xxh3::xxh3_64(key));
+        out.truncate(out.floor_char_boundary(KEY_LEN_MAX as usize - hash.len()));
+        out += &hash;
     }
     out
 }
@@ -361,6 +366,22 @@ mod tests {
             list.truncate(items);
         }
         hits
+    }
+
+    #[test]
+    fn a_converted_trace_can_be_read_although_escapes_make_its_keys_longer() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("trace.csv");
+        let read = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            Trace::open_observed(&path, None, &mut |_| {}).unwrap()
+        };
+        let long = format!("={}", "é".repeat(124));
+        let (trace, missed) = read(&format!(
+            "time_s,key,size\n0,{long}a,900\n1,{long}b,900\n2,{long}a,900\n"
+        ));
+        let (again, _) = read(&csv(&trace, &missed));
+        assert_eq!(Vec::from_iter(again.rows.iter().map(|row| row.key)), [0, 1, 0]);
     }
 
     #[test]

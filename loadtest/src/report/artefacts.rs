@@ -149,22 +149,11 @@ fn series(rows: &[Row]) -> String {
     out
 }
 
-/// Writes a text file.
+/// Writes a text file that only its owner may read, because reports and traces can name keys.
 ///
 /// # Errors
 /// Returns an error that names the path if the write fails.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), ArtefactError> {
-    std::fs::write(path, text).map_err(|source| ArtefactError::Write {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-/// Writes a text file with keys, which only its owner may read.
-///
-/// # Errors
-/// Returns an error that names the path if the write fails.
-pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), ArtefactError> {
     let mut options = std::fs::File::options();
     atomic_file::private::open(path, options.write(true).create(true).truncate(true))
         .and_then(|mut file| io::Write::write_all(&mut file, text.as_bytes()))

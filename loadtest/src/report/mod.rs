@@ -23,5 +23,5 @@ mod verdict;
 mod workloads;
 
 pub(crate) use self::artefacts::read;
-pub(crate) use self::artefacts::{ArtefactError, Artefacts, write, write_private};
+pub(crate) use self::artefacts::{ArtefactError, Artefacts, write};
 pub(crate) use self::verdict::Verdict;
