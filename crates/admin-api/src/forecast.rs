@@ -42,6 +42,8 @@ pub struct Pool {
     pub by_memory: Vec<(f64, f64)>,
     /// The range of each of these hit rates.
     pub ranges_by_memory: Vec<[f64; 2]>,
+    /// The [`Row::unknown`] of each.
+    pub unknown_by_memory: Vec<Option<Unknown>>,
 }
 
 impl Pool {
@@ -54,10 +56,23 @@ impl Pool {
         let more = self.by_memory[place + 1];
         let between = |low: f64, high: f64| low + (high - low) * (factor - less.0) / (more.0 - less.0);
         let ranges = self.ranges_by_memory.get(place..=place + 1);
+        let neighbours = [(place, factor < more.0), (place + 1, factor > less.0)];
+        let mut used = neighbours.into_iter().filter(|(_, is_used)| *is_used);
+        let unknown = used.find_map(|(place, _)| *self.unknown_by_memory.get(place)?);
+        if unknown.is_some() {
+            let range = ranges.map(|ranges| [ranges[0][0], ranges[1][1]]);
+            return Some(Row {
+                change: Change::Other,
+                hit_rate: range.map_or(less.1, |[low, _]| low),
+                range,
+                unknown,
+            });
+        }
         Some(Row {
             change: Change::Other,
             hit_rate: between(less.1, more.1),
             range: ranges.map(|ranges| [0, 1].map(|end| between(ranges[0][end], ranges[1][end]))),
+            unknown,
         })
     }
 }
@@ -70,6 +85,56 @@ pub struct Row {
     pub hit_rate: f64,
     /// The lowest and the highest hit rate that the evidence allows.
     pub range: Option<[f64; 2]>,
+    /// Why there is no forecast for this layout. `range` then has only the limits that hold for any traffic, and
+    /// `hit_rate` is the lower one.
+    pub unknown: Option<Unknown>,
+}
+
+/// Why the sampled requests give no forecast for a layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unknown {
+    Loop,
+    Scan,
+    Unsettled,
+    #[serde(other)]
+    ShortSample,
+}
+
+impl Unknown {
+    /// A few words in place of the figures.
+    #[must_use]
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Loop => "a loop does not fit",
+            Self::Scan => "a scan, or new keys",
+            Self::Unsettled => "the results have not settled",
+            Self::ShortSample => "the sample is too short",
+        }
+    }
+
+    /// The cause and what to do, in whole sentences.
+    #[must_use]
+    pub const fn explanation(self) -> &'static str {
+        match self {
+            Self::Loop => {
+                "Clients read the same keys round and round. Where these do not fit, the hit rate depends on which of them \
+                 the servers happen to hold. Plan with a layout that has a figure."
+            }
+            Self::Scan => {
+                "Many reads miss keys that the sample has not seen before, as in a scan. More memory helps only if clients \
+                 read them again. Ask again after the scan, or after its next round."
+            }
+            Self::Unsettled => {
+                "The parts of the sample give different results, because the traffic has changed or the simulated servers \
+                 are still filling. Ask again after a longer time of steady traffic."
+            }
+            Self::ShortSample => {
+                "The sample is short compared with the time that the servers keep an item. Ask again later: it grows for \
+                 up to an hour."
+            }
+        }
+    }
 }
 
 /// How a layout differs from the present one.

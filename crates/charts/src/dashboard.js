@@ -56,16 +56,19 @@ const barOf = (share) => {
   return bar;
 };
 
-/* What other amounts of memory would change: a table of absolute figures, so that nobody has to calculate. */
-const memoryTable = ({ limits_bytes: limits, hit_rates: rates, hit_rate_ranges: ranges, misses_per_second: misses, prefixes }, limit) => {
+/* What other amounts of memory would change: a table of absolute figures, so that nobody has to calculate. A column
+   with an entry in `unknown` has that reason in place of its figures. */
+const memoryTable = ({ limits_bytes: limits, hit_rates: rates, hit_rate_ranges: ranges, misses_per_second: misses, prefixes, unknown = [] }, limit) => {
   const now = limits.indexOf(limit);
   const cells = (values, unit, isBetter) => values.map((value, i) => {
+    if (unknown[i]) return make("span", unit === "percent" ? "unknown" : "–", "dim");
     const text = amount(value, unit), same = text === amount(values[now], unit);
     return make(i === now ? "b" : "span", text, i === now || same ? "" : isBetter(value, values[now]) ? "good" : "bad");
   });
   const less = (one, two) => one < two, more = (one, two) => one > two;
   const rows = [["Hit rate", ...cells(rates, "percent", more)], ["Database reads", ...cells(misses, "per second", less)]];
-  if (ranges) rows.splice(1, 0, ["Range", ...ranges.map(([low, high], i) => make("span", i === now ? "" : `${Math.floor(100 * low)} to ${Math.ceil(100 * high)} %`, "dim"))]);
+  const rangeOf = ([low, high], i) => (i === now ? "" : unknown[i]?.label ?? `${Math.floor(100 * low)} to ${Math.ceil(100 * high)} %`);
+  if (ranges) rows.splice(1, 0, ["Range", ...ranges.map((range, i) => make("span", rangeOf(range, i), "dim"))]);
   for (const one of prefixes.slice(0, 6)) rows.push([`Database reads for keys that begin with ${one.prefix}`, ...cells(one.misses_per_second, "per second", less)]);
   const made = tableOf(["Memory", ...limits.map((one, i) => `${amount(one, "bytes")}${i === now ? " (now)" : ""}`)], rows);
   made.className = "figures";

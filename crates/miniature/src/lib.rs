@@ -4,15 +4,19 @@
 //!
 //! ```text
 //! each router   requests ─▶ Log ─▶ Excerpt ─┐
-//! the one that is asked                     └─▶ Trace ─▶ Cluster of Servers, once for each layout ─▶ Shift
+//! the one that is asked                     └─▶ Trace ─▶ Cluster of Servers, once for each layout ─▶ Shift ─▶ Estimate
 //! ```
 //!
 //! A sample cannot give the hit rate itself, because a hot key is either in it or not. Hot keys hit in any layout, so
-//! a replay yields only the difference from the present layout, and the caller adds that to the counted hit rate.
+//! a replay yields only the difference from the present layout, which is added to the hit rate that the clients
+//! have counted in the same span of time.
 //!
 //! This crate does no I/O and reads no clock.
 
+mod counts;
 mod replicas;
+
+mod estimate;
 mod request;
 
 mod log;
@@ -21,11 +25,15 @@ mod server;
 mod cluster;
 mod trace;
 
+mod loops;
+
 mod replay;
 
 pub use cluster::Layout;
+pub use counts::Count;
+pub use estimate::{Doubt, Estimate, Shift};
 pub use log::{Log, level_for};
-pub use replay::{Present, Replay, Shift};
+pub use replay::{Present, Replay};
 pub use replicas::{Found, Replicas, get, protect_others};
 pub use request::{Excerpt, Kind, Request};
 pub use server::INDEX_BYTES;
@@ -43,5 +51,7 @@ fn is_drawn(number: u64, share: f64) -> bool {
     (mix(number) as f64) < share * u64::MAX as f64
 }
 
+#[cfg(test)]
+mod coverage;
 #[cfg(test)]
 mod tests;

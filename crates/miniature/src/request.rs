@@ -2,6 +2,8 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use crate::counts::Count;
+
 /// What a client did with a key, and what a get found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -106,6 +108,8 @@ pub struct Excerpt {
     /// The age from which on requests are missing. `u32::MAX` if the excerpt has had room for all.
     pub(crate) reach_millis: u32,
     pub(crate) requests: Vec<Request>,
+    /// They are no part of [`Self::to_bytes`], whose form earlier releases read.
+    pub counts: Vec<Count>,
 }
 
 impl Excerpt {
@@ -147,6 +151,7 @@ impl Excerpt {
             level: *level,
             reach_millis: u32::from_le_bytes(*reach),
             requests,
+            counts: Vec::new(),
         })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use crate::cluster::Cluster;
 use crate::server::{NEVER, footprint};
-use crate::{Excerpt, Kind, Layout, Log, Present, Replay, Request, is_drawn, level_for, mix};
+use crate::{Count, Excerpt, Kind, Layout, Log, Present, Replay, Request, is_drawn, level_for, mix};
 
 const BYTES: u32 = 1000;
 /// The keys that three servers with two replicas hold.
@@ -15,7 +15,7 @@ const READS: u64 = 900_000;
 /// Gives the key of each read.
 type Workload = fn(u64) -> u32;
 
-fn below(limit: u32, draw: u64) -> u32 {
+pub(crate) fn below(limit: u32, draw: u64) -> u32 {
     u32::try_from(mix(draw) % u64::from(limit)).unwrap()
 }
 
@@ -54,13 +54,13 @@ fn serve(layout: &Layout, workload: Workload, logged_from: u64) -> (f64, Vec<Exc
     let mut cluster = Cluster::new(layout, 1.0, KEYS as usize);
     let mut logs = [(); 3].map(|()| Log::new(32_768));
     let mut stored = HashSet::new();
-    let mut hits = 0.0;
+    let mut hits = 0;
     for read in 0..READS {
         let key = workload(read);
         let request = |kind| Request::new(mix(u64::from(key) << 20), kind, BYTES as usize, None, read);
         let mut requests = vec![request(Kind::Hit)];
         if cluster.get(key) {
-            hits += f64::from(read >= READS / 3 * 2);
+            hits += u64::from(read >= READS / 3 * 2);
         } else {
             cluster.store(key, BYTES, NEVER);
             let kind = if stored.insert(key) {
@@ -74,9 +74,16 @@ fn serve(layout: &Layout, workload: Workload, logged_from: u64) -> (f64, Vec<Exc
             logs[below(3, read << 24) as usize].add(&requests, 1, level_for(HELD.into(), 3));
         }
     }
-    let sent = logs.iter().map(|log| log.excerpt(32_768, READS).to_bytes());
-    let excerpts = sent.map(|bytes| Excerpt::from_bytes(&bytes).unwrap());
-    (hits / (READS / 3) as f64, excerpts.collect())
+    logs[0].count(READS / 3, READS / 3 - hits, READS);
+    let excerpts = logs.iter().map(|log| {
+        let sent = log.excerpt(32_768, READS);
+        let bytes = sent.to_bytes();
+        Excerpt {
+            counts: sent.counts,
+            ..Excerpt::from_bytes(&bytes).unwrap()
+        }
+    });
+    (hits as f64 / (READS / 3) as f64, excerpts.collect())
 }
 
 #[test]
@@ -106,6 +113,12 @@ fn a_sample_predicts_other_layouts_and_a_short_one_has_a_range_that_holds_the_tr
     }
 }
 
+/// A replay of one log, for tests that look only at the differences between layouts.
+fn replay(mut log: Log, now_millis: u64, present: Present) -> Replay {
+    log.count(1, 0, now_millis);
+    Replay::new(vec![log.excerpt(100_000, now_millis)], present).unwrap()
+}
+
 /// A replay of these requests, one in each millisecond, on servers that hold 9,000 items.
 fn replay_of(requests: impl Iterator<Item = (u64, Kind, Option<u32>)>) -> Replay {
     let mut log = Log::new(100_000);
@@ -118,7 +131,7 @@ fn replay_of(requests: impl Iterator<Item = (u64, Kind, Option<u32>)>) -> Replay
             0,
         );
     }
-    Replay::new(vec![log.excerpt(100_000, now)], present()).unwrap()
+    replay(log, now, present())
 }
 
 #[test]
@@ -177,8 +190,15 @@ fn damaged_bytes_are_no_excerpt_and_odd_ones_do_not_panic() {
             Vec::from_iter((0..5 + 20 * 50).map(|place| mix(seed << 16 | place).to_le_bytes()[0]));
         bytes[0] %= 4;
         bytes.iter_mut().skip(6).step_by(20).for_each(|kind| *kind %= 6);
-        if let Some(replay) = Replay::new(vec![Excerpt::from_bytes(&bytes).unwrap()], present()) {
-            assert!(replay.with(&layout(2, 0.5, 1)).change.is_finite());
+        let mut excerpt = Excerpt::from_bytes(&bytes).unwrap();
+        excerpt.counts = Vec::from_iter((0..50).map(|place| {
+            let [millis, gets, misses] =
+                [0, 1, 2].map(|field| below(u32::MAX, seed << 16 | place << 2 | field));
+            Count { millis, gets, misses }
+        }));
+        if let Some(replay) = Replay::new(vec![excerpt], present()) {
+            let estimate = replay.estimate(replay.with(&layout(2, 0.5, 1)));
+            assert!((0.0..=1.0).contains(&estimate.hit_rate), "{estimate:?}");
         }
     }
 }
@@ -217,7 +237,7 @@ fn a_log_that_begins_with_an_empty_cache_gets_no_old_items_for_one_early_hit() {
         layout: small.clone(),
         has_evicted: true,
     };
-    let replay = Replay::new(vec![log.excerpt(100_000, 9000)], present).unwrap();
+    let replay = replay(log, 9000, present);
     let left = misses - replay.with(&Layout { replicas: 1, ..small }).change;
     assert!((left - 0.05).abs() < 0.015, "{left} of the reads miss");
 }
@@ -273,7 +293,7 @@ fn a_loop_that_fits_only_on_all_servers_loses_more_than_the_items_of_a_stopped_o
         layout: small,
         has_evicted: true,
     };
-    let replay = Replay::new(vec![log.excerpt(100_000, LOGGED_READS.into())], present).unwrap();
+    let replay = replay(log, LOGGED_READS.into(), present);
     let shift = replay.without_one_server();
     let lost = misses_while_down / f64::from(LOGGED_READS);
     assert!(lost > 0.25, "{lost}");

@@ -6,12 +6,16 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
 
+use crate::counts::{Counts, Reads};
 use crate::request::{Excerpt, Kind, Request, thin_out};
 
 /// The most keys of a trace. Older requests are left out, which limits the memory of a replay.
 const KEYS_MAX: usize = 24_000;
 /// A store that follows a miss of its key within this time fills the cache.
 const FILL_MILLIS: u32 = 10_000;
+
+/// The measured steps are compared in this many parts.
+pub(crate) const PARTS: usize = 4;
 
 /// One request. Keys are numbered from 0.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +39,10 @@ pub(crate) struct Trace {
     pub measured_from: usize,
     /// The gets of all keys, sampled or not, from that step on.
     pub measured_gets: f64,
+    /// The first step of each part of the measured ones, and its gets of all keys.
+    pub parts: [(usize, f64); PARTS],
+    /// What the clients have counted in the time of the measured steps.
+    pub reads: Reads,
 }
 
 /// What the steps so far show of a key.
@@ -101,20 +109,24 @@ impl Trace {
         let level = levels.fold(level_min, u32::max);
         let keys = trim(&mut excerpts, level);
         let count: usize = excerpts.iter().map(|excerpt| excerpt.requests.len()).sum();
-        let oldest_first = excerpts.iter().map(|excerpt| excerpt.requests.iter());
-        let mut requests = merged(oldest_first, |request| request.millis).peekable();
-        let oldest = requests.peek().map_or(0, |request| request.millis);
-        let half = count / 2;
+        let requests = || {
+            let oldest_first = excerpts.iter().map(|excerpt| excerpt.requests.iter());
+            merged(oldest_first, |request| request.millis)
+        };
+        let age_of = |place: usize| requests().nth(place).map_or(0, |request| request.millis);
+        let oldest = age_of(0);
+        let counts = Counts::new(excerpts.iter().flat_map(|excerpt| &excerpt.counts).copied());
+        let measured_millis = counts.steady_millis(age_of(count / 2));
+        let older = requests().take_while(|request| request.millis > measured_millis);
+        let warm_up = older.count().max(count / 2);
         let mut known: HashMap<u32, Known> = HashMap::with_capacity(keys);
         let mut steps: Vec<Step> = Vec::with_capacity(count);
-        let mut measured_from = 0;
-        let mut measured_gets = 0.0;
-        for (place, request) in requests.enumerate() {
-            if place == half {
-                measured_from = steps.len();
-            }
-            if place >= half {
-                measured_gets += f64::from(request.gets);
+        let mut parts = [(usize::MAX, 0.0); PARTS];
+        for (place, request) in requests().enumerate() {
+            if let Some(measured) = place.checked_sub(warm_up) {
+                let (first, gets) = &mut parts[measured * PARTS / (count - warm_up)];
+                *first = steps.len().min(*first);
+                *gets += f64::from(request.gets);
             }
             let number = known.len() as u32;
             let key = known.entry(request.key).or_insert(Known {
@@ -162,9 +174,11 @@ impl Trace {
         Self {
             level,
             keys: known.len(),
+            measured_from: parts[0].0.min(steps.len()),
+            measured_gets: parts.iter().map(|(_, gets)| gets).sum(),
             steps,
-            measured_from,
-            measured_gets,
+            parts,
+            reads: counts.within(measured_millis),
         }
     }
 

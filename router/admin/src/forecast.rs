@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 
-use admin_api::forecast::Row;
+use admin_api::forecast::{Row, Unknown};
 use serde_json::{Value, json};
 use servers::Process;
 use service::charts::dashboard;
@@ -144,6 +144,8 @@ pub(super) fn for_clients(memory: &mut Value, gets_per_second: f64, row: impl Fn
     }
     memory["hit_rates"] = json!(rates);
     memory["hit_rate_ranges"] = json!(Vec::from_iter(rows.iter().map(|row| row.range)));
+    let words = |unknown: Unknown| json!({"label": unknown.label(), "why": unknown.explanation()});
+    memory["unknown"] = json!(Vec::from_iter(rows.iter().map(|row| row.unknown.map(words))));
     memory["misses_per_second"] = json!(of_clients);
     memory["is_of_clients"] = json!(true);
 }

@@ -24,8 +24,9 @@ const GROWTH_PERIOD: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 struct OfPool {
     log: Log,
-    /// The count of the pool's gets up to which the log has them.
+    /// The counts of the pool's gets and misses up to which the log has them.
     gets: f64,
+    misses: f64,
 }
 
 #[derive(Debug)]
@@ -97,13 +98,16 @@ impl Logs {
                 let Some(pool) = self.pools.get_mut(name) else {
                     continue;
                 };
-                let gets = counted.get(name).map_or(0.0, reads::Reads::gets);
+                let reads = counted.get(name);
                 #[expect(
                     clippy::cast_possible_truncation,
                     clippy::cast_sign_loss,
                     reason = "saturating"
                 )]
-                let new_gets = (gets - std::mem::replace(&mut pool.gets, gets)) as u64;
+                let since = |before: &mut f64, now: f64| (now - std::mem::replace(before, now)) as u64;
+                let new_gets = since(&mut pool.gets, reads.map_or(0.0, reads::Reads::gets));
+                let new_misses = since(&mut pool.misses, reads.map_or(0.0, |reads| reads.misses));
+                pool.log.count(new_gets, new_misses, clock::micros() / 1000);
                 let requests = by_pool.get(name).map_or(&[][..], Vec::as_slice);
                 pool.log.raise_to(tap_level + u32::from(is_over_limit));
                 pool.log.add(requests, new_gets, level_max(items_on, view));
@@ -130,6 +134,7 @@ impl Logs {
             let pool = OfPool {
                 log: Log::new(REQUESTS_MAX / views.len()),
                 gets: counted.get(&view.pool.name).map_or(0.0, reads::Reads::gets),
+                misses: counted.get(&view.pool.name).map_or(0.0, |reads| reads.misses),
             };
             (view.pool.name.clone(), pool)
         });

@@ -1,6 +1,8 @@
 //! The answer of `forecast` for members and for replicas: one table with a row for each other layout.
 
-use admin_api::forecast::{self as api, Change, Pool};
+use std::collections::BTreeSet;
+
+use admin_api::forecast::{self as api, Change, Pool, Unknown};
 use serde_json::json;
 use service::number::{bytes, percent, percent_range, whole};
 use service::text::table;
@@ -25,6 +27,8 @@ struct Row {
     hit_rate: f64,
     /// Only a running cluster gives a range.
     range: Option<[f64; 2]>,
+    /// Why it has no forecast. The hit rate is then only the lower end of its range, and is not printed.
+    unknown: Option<Unknown>,
     is_extrapolated: bool,
 }
 
@@ -77,6 +81,7 @@ impl Layouts {
             change: row.change,
             hit_rate: row.hit_rate,
             range: row.range,
+            unknown: row.unknown,
             is_extrapolated: false,
         };
         let known = pool.rows.iter().filter(|one| one.change != Change::Other);
@@ -86,6 +91,8 @@ impl Layouts {
             let reach = "the forecast reaches from an eighth of the memory to four times as much";
             rows.push(row(&pool.with_memory(factor).ok_or(reach)?));
         }
+        let reasons = BTreeSet::from_iter(rows.iter().filter_map(|row| row.unknown));
+        let warnings = reasons.into_iter().map(|why| why.explanation().to_owned());
         Ok(Self {
             usual: Usual {
                 hit_rate: pool.hit_rate,
@@ -96,7 +103,7 @@ impl Layouts {
             memory_bytes: pool.memory_bytes,
             rows,
             asked,
-            warnings: Vec::from_iter(unsettled(pool)),
+            warnings: warnings.chain(unsettled(pool)).collect(),
         })
     }
 
@@ -144,6 +151,7 @@ impl Layouts {
             hit_rate.map(|hit_rate| Row {
                 change: *change,
                 range: None,
+                unknown: None,
                 hit_rate,
                 is_extrapolated: model.guess(model.room(members, *replicas)).is_some(),
             })
@@ -193,6 +201,13 @@ impl Layouts {
             .rows
             .iter()
             .find(|row| row.change == change && change != Change::Now);
+        if let Some(why) = row.and_then(|row| row.unknown) {
+            let name = self.name(change);
+            return format!(
+                "{today} of the reads hit. With {name}, there is no forecast: {}.",
+                why.label()
+            );
+        }
         match row.map(|row| percent(Some(row.hit_rate))) {
             Some(then) if then != today => format!(
                 "With {}, {then} of the reads hit instead of {today}.",
@@ -217,10 +232,19 @@ impl Layouts {
         let width = self
             .rows
             .iter()
+            .filter(|row| row.unknown.is_none())
             .map(|row| whole(reads(row)).len())
             .max()
             .unwrap_or(0);
         rows.extend(self.rows.iter().map(|row| {
+            if let Some(why) = row.unknown {
+                return vec![
+                    self.name(row.change),
+                    format!("{:>8}", "unknown"),
+                    String::new(),
+                    why.label().to_owned(),
+                ];
+            }
             let times = Some(self.usual.cell(row.hit_rate))
                 .filter(|cell| row.change != Change::Now && cell.ends_with('×'));
             let is_too_much = database.is_some_and(|capacity| reads(row) > capacity);
@@ -266,7 +290,7 @@ impl Layouts {
     }
 
     pub(super) fn json(&self) -> String {
-        let row = |row: &Row| json!({"change": row.change, "hit_rate": row.hit_rate, "range": row.range, "database_reads": self.usual.misses(row.hit_rate)});
+        let row = |row: &Row| json!({"change": row.change, "hit_rate": row.hit_rate, "range": row.range, "unknown": row.unknown, "database_reads": self.usual.misses(row.hit_rate)});
         let document = json!({
             "machines": self.machines,
             "copies": self.replicas,

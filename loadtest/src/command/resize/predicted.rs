@@ -16,7 +16,14 @@ pub(super) struct Predicted {
 impl Predicted {
     /// For a resize to `to` servers.
     pub(super) fn of(pool: &Pool, to: u64) -> Self {
-        let row = |change| pool.rows.iter().find(|row| row.change == change).copied();
+        let is_known = |row: &Row| row.unknown.is_none();
+        let row = |change| {
+            pool.rows
+                .iter()
+                .copied()
+                .filter(is_known)
+                .find(|row| row.change == change)
+        };
         let from = pool.servers.len() as u64;
         let worst = row(Change::MachineDown)
             .and_then(|row| row.range)
@@ -25,7 +32,7 @@ impl Predicted {
             _ if to == from => None,
             _ if to == from + 1 => row(Change::MachineMore),
             _ if to + 1 == from => row(Change::MachineFewer),
-            _ => pool.with_memory(to as f64 / from as f64),
+            _ => pool.with_memory(to as f64 / from as f64).filter(is_known),
         };
         Self {
             lost_with_server: match worst {

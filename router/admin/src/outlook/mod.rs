@@ -142,9 +142,9 @@ impl Evidence {
                 server.name
             ));
         }
-        let servers = Servers::new(admin, &self.servers, replicas(view));
+        let servers = Servers::new(admin, &self.servers, replicas(view), self.reads.busiest());
         let prediction = Prediction::of(admin, recorder, &view.pool.name, servers).await?;
-        prediction.anchor(&self.reads, pool);
+        prediction.describe(pool);
         Ok(())
     }
 

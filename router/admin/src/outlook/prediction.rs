@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::forecast::{self as api, Change};
+use admin_api::forecast::{self as api, Change, Unknown};
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use miniature::{Excerpt, INDEX_BYTES, Layout, Present, Replay, Shift};
+use miniature::{Count, Doubt, Estimate, Excerpt, INDEX_BYTES, Layout, Present, Replay, Shift};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
@@ -22,7 +22,6 @@ use tokio::task::spawn_blocking;
 use super::{FULL, Visited};
 use crate::Admin;
 use crate::peers::{ask_all, others};
-use crate::reads::Reads;
 use crate::recorder::Recorder;
 
 pub(crate) const PATH: &str = "/forecast/requests";
@@ -68,13 +67,15 @@ pub(super) struct Servers {
     has_local_reads: bool,
     items: f64,
     has_evicted: bool,
+    /// The share of the reads that go to the busiest server first.
+    busiest: f64,
     /// The memory limits. A prediction for others is outdated.
     limits_bytes: Vec<u64>,
 }
 
 impl Servers {
     #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-    pub(super) fn new(admin: &Admin, visited: &[Visited], replicas: usize) -> Self {
+    pub(super) fn new(admin: &Admin, visited: &[Visited], replicas: usize, busiest: f64) -> Self {
         let sum = |figure: fn(&Visited) -> u64| visited.iter().map(figure).sum::<u64>();
         let disk_evictions = sum(|server| server.stats.evictions.from_disk.unwrap_or(0));
         let mut rooms = Vec::from_iter(visited.iter().map(Room::of));
@@ -85,6 +86,7 @@ impl Servers {
             has_local_reads: admin.member.is_some(),
             items: sum(Visited::items) as f64,
             has_evicted: sum(Visited::evictions) + disk_evictions > 0,
+            busiest,
             limits_bytes: visited.iter().map(|server| server.stats.limit_bytes).collect(),
         }
     }
@@ -107,12 +109,12 @@ impl Servers {
     }
 }
 
-/// How the hit rate would differ in other layouts.
+/// The hit rates of the present layout and of others, all for one span of time.
 #[derive(Debug)]
 pub struct Prediction {
     servers: Servers,
-    rows: Vec<(Change, Shift)>,
-    by_memory: [Shift; MEMORIES.len()],
+    rows: Vec<api::Row>,
+    by_memory: [api::Row; MEMORIES.len()],
     reused_until: Instant,
 }
 
@@ -154,6 +156,7 @@ impl Prediction {
         };
         let replay = Replay::new(excerpts, present)?;
         let by_memory = MEMORIES.map(|factor| replay.with(&servers.with_memory(factor)));
+        let now = replay.estimate(Shift::default()).hit_rate;
         let rows = Change::ALL.into_iter().filter_map(|change| {
             let to = change.layout(servers.rooms.len(), servers.replicas)?;
             let layout = servers.layout(to.machines, to.memory, to.replicas);
@@ -161,52 +164,45 @@ impl Prediction {
                 .iter()
                 .position(|factor| servers.with_memory(*factor) == layout);
             let shift = match (change, replayed) {
+                // Without replicas, all hits of the busiest server go.
+                (Change::MachineDown, _) if servers.replicas == 1 => Shift::loss(now * servers.busiest),
                 (Change::MachineDown, _) => replay.without_one_server(),
                 (_, Some(place)) => by_memory[place],
                 (_, None) => replay.with(&layout),
             };
-            Some((change, shift))
+            Some(row(change, replay.estimate(shift)))
         });
         Some(Self {
             rows: rows.collect(),
-            by_memory,
+            by_memory: by_memory.map(|shift| row(Change::Other, replay.estimate(shift))),
             reused_until: clock::now() + REUSE_PER_REQUEST * u32::try_from(replay.steps()).ok()?,
             servers,
         })
     }
 
-    /// Adds the differences to the hit rate that the clients have counted, and puts the result into `pool`.
-    pub(super) fn anchor(&self, reads: &Reads, pool: &mut api::Pool) {
-        let now = reads.hit_rate();
-        // Two standard errors of the counted hit rate.
-        let chance = 2.0 * (now * (1.0 - now) / reads.counted.max(1.0)).sqrt();
-        let anchored = |shift: Shift| {
-            let rate = (now + shift.change).clamp(0.0, 1.0);
-            let range = [rate - shift.below.hypot(chance), rate + shift.above.hypot(chance)];
-            (rate, range.map(|end| end.clamp(0.0, 1.0)))
-        };
-        let rows = self.rows.iter().map(|&(change, shift)| {
-            let (hit_rate, range) = anchored(match change {
-                // Without replicas, all hits of the busiest server go.
-                Change::MachineDown if self.servers.replicas == 1 => Shift {
-                    change: -now * reads.busiest(),
-                    ..Shift::default()
-                },
-                _ => shift,
-            });
-            api::Row {
-                change,
-                hit_rate,
-                range: Some(range),
-            }
-        });
-        pool.rows = rows.collect();
-        let by_memory = self.by_memory.map(anchored);
-        pool.by_memory = MEMORIES
-            .into_iter()
-            .zip(by_memory.map(|(rate, _)| rate))
-            .collect();
-        pool.ranges_by_memory = by_memory.map(|(_, range)| range).into();
+    /// Puts the hit rates into `pool`, also the present one, so that all are of the same time.
+    pub(super) fn describe(&self, pool: &mut api::Pool) {
+        let now = self.rows.iter().find(|row| row.change == Change::Now);
+        pool.hit_rate = now.map_or(pool.hit_rate, |row| row.hit_rate);
+        pool.rows.clone_from(&self.rows);
+        let rates = self.by_memory.map(|row| row.hit_rate);
+        pool.by_memory = MEMORIES.into_iter().zip(rates).collect();
+        pool.ranges_by_memory = self.by_memory.iter().filter_map(|row| row.range).collect();
+        pool.unknown_by_memory = self.by_memory.map(|row| row.unknown).into();
+    }
+}
+
+fn row(change: Change, estimate: Estimate) -> api::Row {
+    api::Row {
+        change,
+        hit_rate: estimate.hit_rate,
+        range: Some(estimate.range),
+        unknown: estimate.doubt.map(|doubt| match doubt {
+            Doubt::Loop => Unknown::Loop,
+            Doubt::Scan => Unknown::Scan,
+            Doubt::Unsettled => Unknown::Unsettled,
+            Doubt::ShortLog => Unknown::ShortSample,
+        }),
     }
 }
 
@@ -228,7 +224,18 @@ async fn excerpts(admin: &Admin, recorder: &Recorder, pool: &str) -> Result<Vec<
             .as_str()
             .and_then(|text| BASE64_STANDARD.decode(text).ok());
         let excerpt = bytes.and_then(|bytes| Excerpt::from_bytes(&bytes));
-        excerpts.push(excerpt.ok_or_else(|| format!("the requests of the router {name} are unreadable"))?);
+        let mut excerpt =
+            excerpt.ok_or_else(|| format!("the requests of the router {name} are unreadable"))?;
+        let counts = Vec::<[u32; 3]>::deserialize(&answer["counts"]).map_err(|_missing| {
+            format!("the router {name} runs an earlier release, which samples too little")
+        })?;
+        excerpt.counts =
+            Vec::from_iter(
+                counts
+                    .into_iter()
+                    .map(|[millis, gets, misses]| Count { millis, gets, misses }),
+            );
+        excerpts.push(excerpt);
     }
     Ok(excerpts)
 }
@@ -256,9 +263,15 @@ pub(crate) async fn own_requests(
         excerpt.mask_keys();
     }
     let bytes = excerpt.to_bytes();
+    let counts = Vec::from_iter(
+        excerpt
+            .counts
+            .iter()
+            .map(|count| [count.millis, count.gets, count.misses]),
+    );
     let process = &admin.shared.control_settings.id;
     pages::json(
         StatusCode::OK,
-        &json!({"process": process, "base64": BASE64_STANDARD.encode(bytes)}),
+        &json!({"process": process, "base64": BASE64_STANDARD.encode(bytes), "counts": counts}),
     )
 }
