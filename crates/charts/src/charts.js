@@ -15,7 +15,7 @@
      partial  one flag for each time. Flagged values are incomplete: they are drawn faintly, and not joined to the others
      from, to ends of the time axis. The default is the first and the last time
      low, high  fixed ends of the value axis
-     warmsUp  true: the value axis leaves out the rise with which a line begins, if that is far below the rest. It is drawn at the bottom
+     warmsUp  true: the value axis leaves out the rise with which a line begins, if that is far below the rest. The line then enters from below
      stacked  true: the series are parts of a whole, and are drawn as areas on top of one another
      empty    the text in a chart without values. The default is "No figures yet"
      compact  true: axes, but no legend and no texts at the marks, for a chart in a card
@@ -134,15 +134,11 @@ const chart = (() => {
     return { bottom: first * step * by, top: last * step * by, labels };
   };
 
-  /* The values without the rise at the start of each stretch, as far as that is below Tukey's outer fence. `null` parts the stretches. */
+  /* The values without their first rise, as far as that is below Tukey's outer fence. Low values that stay or return are no rise. */
   const withoutWarmUp = (values) => {
-    const sorted = values.filter((value) => value !== null).sort((a, b) => a - b), quartile = (number) => sorted[Math.floor(number * sorted.length / 4)];
+    const sorted = [...values].sort((a, b) => a - b), quartile = (number) => sorted[Math.floor(number * sorted.length / 4)];
     const fence = quartile(1) - 3 * (quartile(3) - quartile(1));
-    let isRising = true;
-    return values.filter((value) => {
-      isRising = value === null || (isRising && value < fence);
-      return !isRising;
-    });
+    return values.slice(Math.max(0, values.findIndex((value, i) => value >= fence || !(values[i + 1] > value))));
   };
 
   const TIME_STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400, 172800, 604800, 1209600, 2592000];
@@ -270,8 +266,8 @@ const chart = (() => {
       const inside = (at) => at >= from && at <= to;
       const drawn = spec.stacked ? stack(lines) : lines;
       const numbers = drawn.flatMap(([line]) => {
-        const values = line.values.map((value, i) => (inside(times[i]) ? value ?? null : null));
-        return spec.warmsUp ? withoutWarmUp(values) : values.filter((value) => value !== null);
+        const values = line.values.filter((value, i) => inside(times[i]) && (value ?? null) !== null);
+        return spec.warmsUp ? withoutWarmUp(values) : values;
       });
       const axis = valueAxis(spec, numbers, small ? 2 : Math.max(2, Math.min(5, Math.floor(height / 55))));
       const marks = (spec.marks || []).filter((mark) => inside(mark.at)).sort((a, b) => a.at - b.at);
@@ -303,6 +299,15 @@ const chart = (() => {
           const value = line.values[j];
           if (value === null || value === undefined || !inside(at)) { open = null; return; }
           const isPartial = Boolean(spec.partial?.[j]);
+          /* Along the bottom, values below the axis would look like a plateau. The line begins where it crosses the bottom. */
+          if (spec.warmsUp && value < axis.bottom - 1e-9) {
+            const next = line.values[j + 1];
+            open = null;
+            if (!(next > axis.bottom && inside(times[j + 1]))) return;
+            const crossing = at + (times[j + 1] - at) * (axis.bottom - value) / (next - value);
+            runs.push(open = Object.assign([`${x(crossing).toFixed(1)} ${y(axis.bottom).toFixed(1)}`], { isPartial }));
+            return;
+          }
           if (open?.isPartial !== isPartial) runs.push(open = Object.assign([], { isPartial }));
           open.push(`${x(at).toFixed(1)} ${y(value).toFixed(1)}`);
           if (line.base) (open.base ??= []).unshift(`${x(at).toFixed(1)} ${y(line.base[j]).toFixed(1)}`);

@@ -35,6 +35,10 @@ const lowest = (valueAt) => {
   return parseFloat(hits.querySelector("line.grid + text").textContent);
 };
 found.axis_is_narrow = [lowest((i) => Math.min(.95, i / 10)) > 90, lowest((i) => (i === 30 ? .2 : .95)) > 90];
+found.fall_after_a_gap_is_on_the_axis = lowest((i) => (i === 30 ? null : i > 30 && i < 35 ? i / 100 : .95)) <= 31;
+lowest((i) => Math.min(.95, i / 10));
+const heights = [...hits.querySelector(".plot > svg path.line").getAttribute("d").matchAll(/ ([\d.]+)/g)].map(([, y]) => Number(y));
+found.points_at_the_bottom = heights.filter((y) => y === Math.max(...heights)).length;
 found.spans = [];
 chart(hits, { ...all, label: "Hit rate", series: [{ name: "all", values: times.map(() => 1) }], choose: (from, to) => found.spans.push([from, to].map((at) => Math.round(at - times.at(-1)))) });
 const { left, right } = plot.getBoundingClientRect(), point = (type, clientX) => plot.dispatchEvent(new PointerEvent(type, { clientX }));
@@ -78,6 +82,8 @@ fn a_user_can_switch_lines_off_and_read_values_and_marks() {
         ("failure_has_label", serde_json::json!(true)),
         ("failure_stands_out", serde_json::json!([true, true])),
         ("axis_is_narrow", serde_json::json!([true, false])),
+        ("fall_after_a_gap_is_on_the_axis", serde_json::json!(true)),
+        ("points_at_the_bottom", serde_json::json!(1)),
         ("shared_cursor", serde_json::json!("visible")),
         ("spans", serde_json::json!([[true, 0], [true, 0]])),
         ("left", serde_json::json!("hidden")),
