@@ -41,7 +41,7 @@ pub struct Event {
     pub times: u32,
     /// `None` for an event that cannot remove items.
     pub price: Option<Price>,
-    /// What an event with a price has hit. A router's restart forgets it.
+    /// What an event with a price has hit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<About>,
     #[serde(flatten)]
@@ -81,12 +81,22 @@ pub struct Price {
     pub kind: EventKind,
     /// The misses that would have been hits without the event.
     pub hits_lost: u64,
-    /// The requests of clients that no server has answered during an outage. A router's restart forgets them.
+    /// The requests of clients that no server has answered during an outage. Simultaneous outages share them.
     pub failed_requests: u64,
     /// How long the event has lowered the hit rate. `None` while it still does, or until reads have shown its end.
     pub normal_after_seconds: Option<u64>,
+    /// Whether a router has restarted while the event lowered its hit rate, so that later misses are not included.
+    pub is_cut_short: bool,
     /// For example "about 12,400 hits lost, back to normal after 3 minutes".
     pub text: String,
+}
+
+impl Price {
+    /// Whether it can still grow.
+    #[must_use]
+    pub const fn is_open(&self) -> bool {
+        self.normal_after_seconds.is_none() && !self.is_cut_short
+    }
 }
 
 /// The ways in which an event can remove items, or hide them.

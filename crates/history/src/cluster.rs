@@ -112,23 +112,24 @@ impl ClusterHistory {
 
     /// Records the sum of this machine's step and those of the `others`.
     ///
-    /// The first step that lacks a machine has no figures of clients, because that machine has served an unknown part of
-    /// them. Later steps have those of the remaining machines.
+    /// A step that lacks machines has the figures of the remaining ones. Unless these are the majority, the first such
+    /// step has no figures of clients, because the others have served an unknown part of them.
     pub fn record(&mut self, now: u64, own: &LastStep, others: &[LastStep], machines: Machines) {
         self.advance(now);
         let step = self.sums.last[0];
         let before = self.machines.get(0, step.saturating_sub(1));
-        let has_lost_one = before.is_some_and(|before| machines.missing > before.missing);
+        let is_blank = machines.counted <= machines.missing
+            && before.is_some_and(|before| machines.missing > before.missing);
         let sums = own.points().map(|(subject, point)| {
             let theirs = others.iter().filter_map(|other| other.point(&subject));
-            let sum = match has_lost_one {
+            let sum = match is_blank {
                 true => without_clients(point),
                 false => theirs.fold(point, add_clients),
             };
             (subject, sum)
         });
         self.sums.put(now, sums);
-        if !has_lost_one {
+        if !is_blank {
             let mut sum = ByReason::default();
             let packed = others
                 .iter()
@@ -260,6 +261,24 @@ mod tests {
             |range| Vec::from_iter(cluster.view(range).1.iter().flatten().map(|point| point.missing));
         assert_eq!(missing(Range::Hour), [0.0, 0.0, 1.0, 1.0, 1.0, 0.0]);
         assert_eq!(missing(Range::Week), [0.5]);
+    }
+
+    #[test]
+    fn the_chart_goes_on_while_most_machines_serve() {
+        let mut cluster = ClusterHistory::default();
+        for (at, missing) in (START..).step_by(10).zip([0_u8, 1, 0, 1, 2]) {
+            let others = vec![step(0.0, 40.0); usize::from(2 - missing)];
+            let machines = Machines {
+                counted: f64::from(3 - missing),
+                missing: missing.into(),
+                ..Machines::default()
+            };
+            cluster.record(at, &step(40.0, 0.0), &others, machines);
+        }
+        assert_eq!(
+            last(&cluster, Range::Hour, "requests_per_second", 5),
+            json!([120.0, 80.0, 120.0, 80.0, null])
+        );
     }
 
     #[test]

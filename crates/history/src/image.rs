@@ -6,10 +6,12 @@
 //! u32 events           each: u64 time, u8 tone, u32 times, u8 length of the text, text
 //! u8 1 with reasons    then: u64 newest step, 984 steps × 8 × u16
 //! for each event       u8 1 with a cost, then: u8 length of the kind, kind, u64 hits lost, u32 seconds until normal
+//! for each cost        u64 failed requests, u8 length of what it has hit, that
 //! u32 CRC-32 of everything before
 //! ```
 //!
-//! Version 1 has neither reasons nor costs.
+//! Version 1 has neither reasons nor costs. Earlier releases write version 2 without the lines for each cost, and ignore
+//! them, so a rollback keeps the charts.
 
 use crate::marks::{Cost, MARKS_MAX, Mark, TEXT_LEN_MAX, Tone};
 use crate::series::{Kind, Series, Step, Subject};
@@ -19,6 +21,8 @@ const MAGIC: &[u8] = b"hearth history\n";
 const FORMAT: u32 = 2;
 /// Stands for the seconds of an event that still lowers the hit rate.
 const NOT_NORMAL: u32 = u32::MAX;
+/// With this limit on [`Cost::about`], the largest history fits into a file.
+const ABOUT_LEN_MAX: usize = 128;
 
 /// The error for a history file that is corrupt or has an unknown format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,6 +158,11 @@ impl History {
                 out.extend_from_slice(&cost.normal_after_seconds.unwrap_or(NOT_NORMAL).to_le_bytes());
             }
         }
+        for cost in self.costs.iter().flatten() {
+            out.extend_from_slice(&cost.failed_requests.to_le_bytes());
+            let fits = cost.about.len() <= ABOUT_LEN_MAX;
+            put_text(&mut out, if fits { &cost.about } else { "" });
+        }
         let checksum = crc32fast::hash(&out);
         out.extend_from_slice(&checksum.to_le_bytes());
         out
@@ -194,6 +203,12 @@ impl History {
         history.reasons = fields.optional(format, |fields| fields.steps(Subject::new(Kind::All, "")))?;
         for _ in 0..history.marks.len() {
             history.costs.push_back(fields.optional(format, Fields::cost)?);
+        }
+        if !fields.0.is_empty() {
+            for cost in history.costs.iter_mut().flatten() {
+                cost.failed_requests = fields.u64()?;
+                cost.about = fields.text()?;
+            }
         }
         Ok(history)
     }

@@ -17,7 +17,7 @@ pub struct Machines {
     /// The servers of the pool, and those of them that answer and need no refill.
     pub servers: f64,
     pub in_sync: f64,
-    /// The memory in use, without further replicas.
+    /// The size of the items, without further replicas.
     pub memory_bytes: f64,
 }
 

@@ -55,6 +55,10 @@ pub struct Cost {
     kind: String,
     /// The misses that would have been hits without the event.
     pub hits_lost: u64,
+    /// The requests of clients that have failed because of the event.
+    pub failed_requests: u64,
+    /// What the event has hit, in a form that the caller chooses. A file keeps it if it has at most 128 bytes.
+    pub about: String,
     /// How long the event has lowered the hit rate, once that has ended.
     pub normal_after_seconds: Option<u32>,
 }
@@ -64,6 +68,8 @@ impl Cost {
         Self {
             kind: kind[..kind.floor_char_boundary(KIND_LEN_MAX)].to_owned(),
             hits_lost: 0,
+            failed_requests: 0,
+            about: String::new(),
             normal_after_seconds: None,
         }
     }

@@ -167,6 +167,8 @@ fn a_file_gives_back_the_same_history_or_none() {
     let restart = history.mark_with_cost(START, Tone::Warn, "b restarted empty", "restart");
     let (_, cost) = history.cost_mut(restart).unwrap();
     cost.hits_lost = 12_400;
+    cost.failed_requests = 52;
+    cost.about = "b".to_owned();
     cost.normal_after_seconds = Some(180);
     history.record_reasons(ByReason::from_fn(|_| 2.0));
     crate::save(directory.path(), &history).unwrap();
@@ -195,6 +197,40 @@ fn a_file_of_format_1_opens_whole() {
             .contains(&0.5.into())
     );
     assert!(history.marks_with_costs().map(|(_, cost)| cost).eq([None, None]));
+}
+
+#[test]
+fn a_file_of_format_2_without_failed_requests_opens_whole() {
+    let bytes = include_bytes!("../../../tests/stored/history-2/history");
+    let history = History::from_bytes(bytes).unwrap();
+    let content = &bytes[..bytes.len() - 4];
+    assert!(history.to_bytes().starts_with(content));
+    let costs = Vec::from_iter(history.marks_with_costs().filter_map(|(_, cost)| cost));
+    assert!(
+        costs
+            .iter()
+            .any(|cost| cost.kind() == "outage" && cost.hits_lost > 0)
+    );
+    assert!(
+        costs
+            .iter()
+            .all(|cost| cost.failed_requests == 0 && cost.about.is_empty())
+    );
+}
+
+#[test]
+fn the_largest_history_fits_into_a_file() {
+    let mut history = History::default();
+    let subjects = (0..SUBJECTS_MAX).map(|number| (subject(&format!("{number:0255}")), point(1.0)));
+    history.record(START, subjects);
+    history.record_reasons(ByReason::default());
+    for number in 0..crate::MARKS_MAX {
+        let mark = history.mark_with_cost(START, Tone::Bad, format!("{number:0200}"), &"k".repeat(24));
+        history.cost_mut(mark).unwrap().1.about = "a".repeat(128);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    crate::save(directory.path(), &history).unwrap();
+    assert!(crate::load(directory.path()).unwrap() == Some(history));
 }
 
 proptest::proptest! {

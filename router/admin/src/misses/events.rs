@@ -89,6 +89,7 @@ pub(crate) const STARTED: &str = "was started";
 pub(super) const RESTARTED_EMPTY: &str = "restarted empty";
 pub(super) const RESTARTED_WITH_ITEMS: &str = "restarted with its items";
 pub(super) const WAS_EMPTIED: &str = "was emptied";
+pub(super) const RESIZE_ENDED: &str = "The resize has ended";
 /// What stands between the names of a new coordinator and the former one.
 pub(super) const TOOK_OVER: &str = "took over as coordinator from";
 
@@ -133,7 +134,7 @@ pub(crate) fn between(before: &Snapshot, now: &Snapshot) -> Vec<Event> {
         events.add(Tone::Warn, text, Cause::None);
     }
     if before.is_changing && !now.is_changing {
-        events.add(Tone::Good, "The resize has ended", Cause::None);
+        events.add(Tone::Good, RESIZE_ENDED, Cause::None);
     } else if now.is_changing && !before.is_changing && !has_new_servers {
         events.add(Tone::Plain, "A resize began", Cause::None);
     }

@@ -264,9 +264,13 @@ impl<'e> Explainer<'e> {
         let outages = Vec::from_iter(self.losses.recent_outages(now()));
         if !outages.is_empty() && *waiting > 0 {
             let failures = std::mem::take(waiting);
-            let mut explained = self.explained.lock();
-            for mark in outages {
-                *explained.failures.entry(mark).or_default() += failures;
+            let mut history = self.history.lock();
+            // A request that needed two servers has failed once, so simultaneous outages share the count.
+            let count = outages.len() as u64;
+            for (mark, turn) in outages.into_iter().zip(total..) {
+                if let Some((_, cost)) = history.cost_mut(mark) {
+                    cost.failed_requests += (failures + turn % count) / count;
+                }
             }
         }
     }
@@ -528,7 +532,7 @@ impl<'e> Explainer<'e> {
                 EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,
                 _ => &marked.text,
             };
-            let failures = self.explained.lock().failures.get(&mark).copied().unwrap_or(0);
+            let failures = cost.failed_requests;
             let line = EventLine {
                 failed_requests: (failures > 0).then_some(failures),
                 hits_lost: Some(cost.hits_lost),

@@ -67,6 +67,7 @@ fn add_price(sum: &mut Event, step: Event) {
         normal_after_seconds: Some(0),
         ..Default::default()
     });
+    sum.is_cut_short = (sum.is_cut_short || price.is_cut_short) && !sum.is_open() && !price.is_open();
     sum.hits_lost = sum.hits_lost.saturating_add(price.hits_lost);
     sum.failed_requests = sum.failed_requests.saturating_add(price.failed_requests);
     sum.normal_after_seconds = (sum.normal_after_seconds.zip(seconds)).map(|(one, other)| one.max(other));

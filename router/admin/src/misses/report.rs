@@ -1,12 +1,14 @@
 //! The misses by reason and the prices of events, as the page, the metrics and `GET /misses` show them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use admin_api::misses::{About, Event, EventKind, Misses, Price};
 use miss_reason::{ByReason, Cause, Causes, Reason, Tally, add_causes, sentence};
 use serde_json::json;
 use service::history::{History, MarkId};
+
+use super::events::{DOWN, RESIZE_ENDED, STOPPED, UP};
 
 /// The hit rate is not back to normal after an event if another one lowers it this many seconds later. An outage ends
 /// like that when its server comes back empty.
@@ -29,19 +31,23 @@ pub(crate) struct Explained {
     pub(super) is_server_down: bool,
     /// The events since the start, and the hits that they have cost.
     pub events: BTreeMap<EventKind, (u64, u64)>,
-    /// What each of them has hit, while the history has it.
-    about: BTreeMap<MarkId, About>,
-    /// The requests of clients that have failed during each outage.
-    pub(super) failures: BTreeMap<MarkId, u64>,
+    /// Those of them that the history still has. Only their costs can grow.
+    counted: BTreeSet<MarkId>,
 }
 
 impl Explained {
-    pub(super) fn add_event(&mut self, history: &History, (mark, kind, about): (MarkId, EventKind, About)) {
+    pub(super) fn add_event(
+        &mut self,
+        history: &mut History,
+        (mark, kind, about): (MarkId, EventKind, About),
+    ) {
         self.events.entry(kind).or_default().0 += 1;
-        self.about.insert(mark, about);
+        if let Some((_, cost)) = history.cost_mut(mark) {
+            cost.about = json!(about).to_string();
+        }
+        self.counted.insert(mark);
         let oldest = history.mark_ids().next();
-        self.about.retain(|mark, _| Some(*mark) >= oldest);
-        self.failures.retain(|mark, _| Some(*mark) >= oldest);
+        self.counted.retain(|mark| Some(*mark) >= oldest);
     }
 
     pub(super) fn add_round(&mut self, now: Instant, misses: ByPrefix, causes: Causes) {
@@ -84,8 +90,9 @@ impl Explained {
                 let price = cost.map(|cost| Price {
                     kind: EventKind::named(cost.kind()),
                     hits_lost: cost.hits_lost,
-                    failed_requests: self.failures.get(&id).copied().unwrap_or(0),
+                    failed_requests: cost.failed_requests,
                     normal_after_seconds: cost.normal_after_seconds.map(u64::from),
+                    is_cut_short: cost.normal_after_seconds.is_none() && !self.counted.contains(&id),
                     ..Default::default()
                 });
                 Event {
@@ -93,7 +100,7 @@ impl Explained {
                     text: mark.text.clone(),
                     times: mark.times,
                     price,
-                    about: self.about.get(&id).cloned(),
+                    about: cost.and_then(|cost| serde_json::from_str(&cost.about).ok()),
                     more: admin_api::more! {"tone": json!(mark.tone)},
                 }
             });
@@ -121,7 +128,44 @@ pub(crate) fn sum(parts: impl IntoIterator<Item = ByReason>) -> ByReason {
     sum
 }
 
-/// Adds the answer of another router. Of its events, only those with a price count.
+/// Whether an event without a price ends an earlier one.
+fn is_end(event: &Event) -> bool {
+    event.text == RESIZE_ENDED || event.text.ends_with(UP)
+}
+
+/// Whether `first` began an outage, and nothing else is `known` of its server until the time `later`. A router that is
+/// idle or starts meanwhile notices the outage only then.
+fn lasts<'e>(first: &Event, later: u64, mut known: impl Iterator<Item = &'e Event>) -> bool {
+    let Some(server) = [DOWN, STOPPED]
+        .iter()
+        .find_map(|words| first.text.strip_suffix(words))
+    else {
+        return false;
+    };
+    !known.any(|event| {
+        let words = event.text.strip_prefix(server);
+        words.is_some_and(|words| !matches!(words, DOWN | STOPPED)) && (first.at..=later).contains(&event.at)
+    })
+}
+
+/// Adds the price of the same event at another router.
+fn add_price(own: &mut Price, theirs: &Price) {
+    let is_any_open = own.is_open() || theirs.is_open();
+    let ends = [own.normal_after_seconds, theirs.normal_after_seconds];
+    (own.normal_after_seconds, own.is_cut_short) = match (own.hits_lost, theirs.hits_lost, ends) {
+        // A router without reads never sees the end, so one that has seen it decides.
+        (0, 0, [None, None]) => (None, own.is_cut_short || theirs.is_cut_short),
+        (0, 0, [one, other]) => (one.or(other), false),
+        (_, 0, _) => (own.normal_after_seconds, own.is_cut_short),
+        (0, ..) => (theirs.normal_after_seconds, theirs.is_cut_short),
+        (.., [Some(one), Some(other)]) => (Some(one.max(other)), false),
+        _ => (None, !is_any_open),
+    };
+    own.hits_lost = own.hits_lost.saturating_add(theirs.hits_lost);
+    own.failed_requests = own.failed_requests.saturating_add(theirs.failed_requests);
+}
+
+/// Adds the answer of another router. Of its events, only those with a price and their ends count.
 pub(crate) fn add(sum: &mut Misses, other: Misses) {
     sum.per_second += other.per_second;
     sum.gets_per_second += other.gets_per_second;
@@ -129,40 +173,44 @@ pub(crate) fn add(sum: &mut Misses, other: Misses) {
     for (pool, misses) in other.pools {
         *sum.pools.entry(pool).or_default() += misses;
     }
-    let mut unmatched = Vec::from_iter(0..sum.events.len());
-    for mut event in other.events {
-        let Some(theirs) = &event.price else { continue };
+    let mut events = other.events;
+    for event in &mut events {
         event.at = event
             .at
             .saturating_add(sum.now_unix)
             .saturating_sub(other.now_unix);
+    }
+    let mut unmatched = Vec::from_iter(0..sum.events.len());
+    for event in events
+        .iter()
+        .filter(|event| event.price.is_some() || is_end(event))
+    {
         let apart = |place: &usize| sum.events[*place].at.abs_diff(event.at);
-        let same = unmatched
-            .iter()
-            .copied()
-            .filter(|place| sum.events[*place].is_like(&event));
-        let Some(place) = same
-            .filter(|place| apart(place) <= SAME_EVENT_SECONDS)
-            .min_by_key(apart)
-        else {
-            sum.events.push(event);
+        let is_same = |place: &usize| {
+            let own = &sum.events[*place];
+            let (first, second) = if own.at <= event.at {
+                (own, event)
+            } else {
+                (event, own)
+            };
+            own.is_like(event)
+                && (apart(place) <= SAME_EVENT_SECONDS
+                    || lasts(first, second.at, sum.events.iter().chain(&events)))
+        };
+        let Some(place) = unmatched.iter().copied().filter(is_same).min_by_key(apart) else {
+            sum.events.push(event.clone());
             continue;
         };
         unmatched.retain(|other| *other != place);
-        let own = sum.events[place].price.get_or_insert_with(|| Price {
-            kind: theirs.kind,
-            ..Default::default()
-        });
-        own.normal_after_seconds = match (own.hits_lost, theirs.hits_lost) {
-            (_, 0) => own.normal_after_seconds,
-            (0, _) => theirs.normal_after_seconds,
-            _ => own
-                .normal_after_seconds
-                .zip(theirs.normal_after_seconds)
-                .map(|(one, two)| one.max(two)),
-        };
-        own.hits_lost = own.hits_lost.saturating_add(theirs.hits_lost);
-        own.failed_requests = own.failed_requests.saturating_add(theirs.failed_requests);
+        let own = &mut sum.events[place];
+        if own.at.saturating_sub(event.at) > SAME_EVENT_SECONDS {
+            own.at = event.at;
+        }
+        match (&mut own.price, &event.price) {
+            (Some(own), Some(theirs)) => add_price(own, theirs),
+            (None, theirs) => own.price.clone_from(theirs),
+            (Some(_), None) => {}
+        }
     }
     sum.events.sort_by_key(|event| event.at);
     put_into_words(sum);
@@ -182,7 +230,7 @@ fn put_into_words(report: &mut Misses) {
     );
     // The times in which events have lowered the hit rate.
     let falls = report.events.iter().filter_map(|event| {
-        let price = event.price.as_ref().filter(|price| price.hits_lost > 0)?;
+        let price = (event.price.as_ref()).filter(|price| price.hits_lost > 0 && !price.is_cut_short)?;
         Some(
             event.at
                 ..event
@@ -202,6 +250,8 @@ fn put_into_words(report: &mut Misses) {
         };
         let lost = lost(price.hits_lost, price.failed_requests);
         price.text = match (price.hits_lost, price.normal_after_seconds) {
+            (0, None) if price.is_cut_short => lost,
+            (_, None) if price.is_cut_short => format!("{lost} before a router restarted"),
             (_, None) => format!("{lost} so far"),
             (0, _) => lost,
             (_, Some(0)) => format!("{lost}, too few to lower the hit rate"),
@@ -250,7 +300,9 @@ fn lasting(seconds: u64) -> String {
 mod tests {
     use serde_json::{Value, from_value, json};
 
-    use super::{Misses, add};
+    use service::history::Tone;
+
+    use super::{About, EventKind, Explained, History, Misses, add};
 
     fn event(at: u64, text: &str, hits_lost: u64, normal: Option<u64>) -> Value {
         json!({"at": at, "text": text, "price": {"hits_lost": hits_lost, "normal_after_seconds": normal}})
@@ -287,6 +339,66 @@ mod tests {
             "b restarted empty: about 1,230,000 hits lost so far",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
+    }
+
+    /// The lines of the dashboard, for the events of two routers.
+    fn merged(own: &Value, theirs: &Value) -> Vec<String> {
+        let [mut sum, other] =
+            [own, theirs].map(|events| from_value::<Misses>(json!({"events": events})).unwrap());
+        add(&mut sum, other);
+        let line = |event: &super::Event| match &event.price {
+            Some(price) => format!("{}: {}", event.text, price.text),
+            None => event.text.clone(),
+        };
+        sum.events.iter().map(line).collect()
+    }
+
+    #[test]
+    fn an_idle_router_takes_the_end_of_an_event_from_the_others() {
+        let own = json!([event(100, "b is down", 0, None)]);
+        let theirs = json!([event(101, "b is down", 0, Some(0)), {"at": 150, "text": "b is up again"}]);
+        assert_eq!(
+            merged(&own, &theirs),
+            ["b is down: no hits lost", "b is up again"]
+        );
+        assert_eq!(
+            merged(&theirs, &theirs),
+            ["b is down: no hits lost", "b is up again"]
+        );
+    }
+
+    #[test]
+    fn an_outage_that_a_router_notices_late_is_listed_once() {
+        let late = json!([event(400, "b is down", 2, None)]);
+        let lasting = json!([event(100, "b is down", 5, None)]);
+        assert_eq!(merged(&late, &lasting), ["b is down: about 7 hits lost so far"]);
+        let ended = json!([event(100, "b is down", 5, Some(9)), {"at": 110, "text": "b is up again"}]);
+        assert_eq!(merged(&late, &ended).len(), 3);
+    }
+
+    #[test]
+    fn an_event_keeps_its_cost_and_ends_when_the_router_restarts() {
+        let mut history = History::default();
+        let mut explained = Explained::default();
+        let mark = history.mark_with_cost(100, Tone::Bad, "b is down", "outage");
+        let about = About {
+            servers: vec!["b".to_owned()],
+            ..About::default()
+        };
+        explained.add_event(&mut history, (mark, EventKind::Outage, about.clone()));
+        let (_, cost) = history.cost_mut(mark).unwrap();
+        cost.hits_lost = 8;
+        cost.failed_requests = 52;
+        let restored = History::from_bytes(&history.to_bytes()).unwrap();
+        for (explained, history, ending) in [
+            (explained, history, "so far"),
+            (Explained::default(), restored, "before a router restarted"),
+        ] {
+            let event = explained.report(&history, 200, 0.0).events.remove(0);
+            assert_eq!(event.about.as_ref(), Some(&about));
+            let expected = format!("about 52 requests failed and about 8 hits lost {ending}");
+            assert_eq!(event.price.unwrap().text, expected);
+        }
     }
 
     #[test]

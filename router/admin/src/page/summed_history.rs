@@ -79,13 +79,14 @@ fn update_hit_rates(view: &mut Value) {
 
 /// Adds the clients of the other routers to `sum`, whose events stay. A router that has not answered is `None`.
 ///
-/// A step that lacks a router has the figures of the rest. It has none if that router has probably served clients in it:
-/// at the start of a gap, which a crash may have cut out of its history, and while it is about to record the step.
+/// A step that lacks a router has the figures of the rest. It has none while that router is about to record it. Unless the
+/// rest are the majority, it also has none at the start of a gap, which a crash may have cut out of the router's history.
 pub(super) fn add_up(sum: &mut Value, others: &[Option<Value>]) {
     let length = usize::try_from(sum["steps"].as_u64().unwrap_or(0)).unwrap_or(0);
     let silent = others.iter().filter(|other| other.is_none()).count();
     let mut missing = vec![silent; length];
     let mut is_blank = vec![false; length];
+    let mut is_cut_out = vec![false; length];
     let lost_steps = SHARED_SAVE_SECONDS / sum["step_seconds"].as_u64().unwrap_or(1).max(1);
     let parts = others
         .iter()
@@ -100,13 +101,16 @@ pub(super) fn add_up(sum: &mut Value, others: &[Option<Value>]) {
                 (Some(Value::Number(_)), _) => gap = Some(0),
                 (Some(_), Some(steps)) => {
                     missing[place] += 1;
-                    is_blank[place] |= lost_steps > 0 && *steps <= lost_steps;
+                    is_cut_out[place] |= lost_steps > 0 && *steps <= lost_steps;
                     *steps += 1;
                 }
                 (None, _) if step == requests.len() => is_blank[place] = true,
                 _ => {}
             }
         }
+    }
+    for (place, missing) in missing.iter().enumerate() {
+        is_blank[place] |= is_cut_out[place] && 2 * missing > others.len();
     }
     for other in others.iter().flatten() {
         let Some(shift) = shift(sum, other) else { continue };
@@ -216,6 +220,13 @@ mod tests {
             add_up(&mut sum, &[other]);
             assert_eq!(shown(&sum), expected);
         }
+    }
+
+    #[test]
+    fn the_chart_goes_on_while_most_routers_serve() {
+        let mut sum = view(1000, "hhhh");
+        add_up(&mut sum, &[Some(view(1000, "m  m")), Some(view(1000, "mm m"))]);
+        assert_eq!(shown(&sum), ["35 3", "0120"]);
     }
 
     #[test]
