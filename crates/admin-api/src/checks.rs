@@ -47,7 +47,10 @@ pub struct Server {
     /// Whether it has restarted or was flushed, and still counts as a full copy.
     pub restart_unnoticed: bool,
     pub items: Option<u64>,
+    /// The memory that counts against its limit: items, index and free room between items.
     pub bytes: Option<u64>,
+    /// The part of that which holds items.
+    pub item_bytes: Option<u64>,
     pub limit_bytes: Option<u64>,
     /// Why it cannot grow to that limit at present.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,6 +120,8 @@ pub struct Report {
     pub hits_per_second: f64,
     pub misses_per_second: f64,
     pub errors_per_second: f64,
+    /// The time since a request of its clients last failed.
+    pub failed_seconds_ago: Option<u64>,
     /// The misses per second by reason.
     pub miss_reasons: miss_reason::ByReason,
     /// What is known of these misses beyond their reasons, as in [`crate::misses::Misses::causes_per_second`].

@@ -25,3 +25,4 @@ pub use args::{Command, Init, Promote, TokenArgs};
 pub use commands::{init, run, run_promote, token};
 pub use session::get;
 pub use status::findings::findings;
+pub use status::held::held_bytes;

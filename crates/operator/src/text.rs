@@ -91,6 +91,9 @@ pub(crate) fn share(part: u64, whole: u64) -> Option<f64> {
 /// `0.08 ms`, `1.5 ms`, `250 ms`
 pub(crate) fn millis(seconds: f64) -> String {
     let millis = seconds * 1000.0;
+    if millis < 0.01 {
+        return "<0.01 ms".to_owned();
+    }
     let decimals = usize::from(millis < 10.0) + usize::from(millis < 1.0);
     format!("{millis:.decimals$} ms")
 }

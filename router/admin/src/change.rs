@@ -175,6 +175,11 @@ pub(super) fn describe_change(admin: &Admin) -> Change {
         },
         ..Default::default()
     };
+    for (pool, resize) in &mut change.pools {
+        resize
+            .more
+            .extend(more! {"old_copies": progress.old_replicas.get(pool)});
+    }
     if progress.phase != Phase::Steady {
         let awaited = if change.on_demand.is_some() {
             "reads"

@@ -18,7 +18,7 @@ use servers::health::ServerState;
 use super::latency::Latencies;
 use super::page::routers;
 use super::peers::{self, ASKED_MAX, Other, Unanswered};
-use super::probe::{probe, round_trip};
+use super::probe::{client_items, probe, round_trip};
 use super::recorder::Recorder;
 use super::typed::typed;
 use super::{Admin, answer, change, changes};
@@ -91,6 +91,8 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         hits_per_second: own.traffic.hits_per_second,
         misses_per_second: own.traffic.misses_per_second,
         errors_per_second: own.traffic.errors_per_second,
+        failed_seconds_ago: (recorder.overload.since_last_failure(&shared.proxy.registry))
+            .map(|time| time.as_secs()),
         miss_reasons: own.traffic.miss_reasons,
         miss_causes: own.traffic.miss_causes,
         recent: own.recent,
@@ -213,10 +215,12 @@ fn is_in_reach(other: &Other, asker: &str) -> bool {
     admin.is_some_and(|admin| !admin.ip().is_loopback() || peers::share_machine(&other.record.name, asker))
 }
 
-/// A pool as in `GET /topology` and the servers that leave it, with what each server answers now.
-async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Duration>) -> Pool {
-    let pool = super::pool(view, shared);
-    let staying = pool
+/// The servers of a pool and those that leave it, without figures. Each comes with the means to ask it.
+pub(super) fn listed(
+    view: &PoolView,
+    shared: &Shared,
+) -> Vec<(Server, Option<Arc<servers::server::Server>>)> {
+    let staying = super::pool(view, shared)
         .servers
         .into_iter()
         .zip(&view.pool.servers)
@@ -239,40 +243,56 @@ async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Durat
         };
         (server, used)
     });
-    let servers = staying.chain(leaving).map(|(mut server, used)| async move {
-        let Some(used) = used else { return server };
-        match probe(shared, &used).await {
-            Err(error) => {
-                server.has_timed_out = error.kind() == std::io::ErrorKind::TimedOut;
-                server.refuses_credentials = servers::authentication::has_caused(&error);
-                server.error = Some(error.to_string());
+    staying.chain(leaving).collect()
+}
+
+/// A pool as in `GET /topology` and the servers that leave it, with what each server answers now.
+async fn pool(view: &PoolView, shared: &Shared, medians: &BTreeMap<String, Duration>) -> Pool {
+    let pool = super::pool(view, shared);
+    let servers = listed(view, shared)
+        .into_iter()
+        .map(|(mut server, used)| async move {
+            let Some(used) = used else { return server };
+            match probe(shared, &used).await {
+                Err(error) => {
+                    server.has_timed_out = error.kind() == std::io::ErrorKind::TimedOut;
+                    server.refuses_credentials = servers::authentication::has_caused(&error);
+                    server.error = Some(error.to_string());
+                }
+                Ok(contents) => {
+                    server.restart_unnoticed =
+                        is_newer_than_known(shared, view, &server.address, &contents.run);
+                    server.items = contents.memory.map(|_| contents.items);
+                    server.item_bytes = contents.memory.map(|(bytes, _)| bytes);
+                    if shared.proxy.settings.member.is_some()
+                        && let Some(items) = client_items(shared, &used, contents.items).await
+                    {
+                        server.items = Some(items);
+                        server.item_bytes = if items == 0 { Some(0) } else { server.item_bytes };
+                    }
+                    server.bytes = contents.memory.and(contents.used_bytes);
+                    server.limit_bytes = contents.memory.map(|(_, limit)| limit);
+                    server.memory_shortage = contents.shortage;
+                    server.evictions = contents.evictions;
+                    server.idle_eviction_seconds = contents.idle_eviction_seconds;
+                    (server.more).extend(
+                        contents
+                            .dashboard
+                            .map(|admin| ("dashboard".to_owned(), json!(admin))),
+                    );
+                    let (program, version) = contents.release.unzip();
+                    server.program = program;
+                    server.version = version.flatten();
+                    // A replaced server has the name of its successor.
+                    let latency = match medians.get(&server.name) {
+                        Some(median) if !server.leaves => Some(*median),
+                        _ => round_trip(shared, &used).await,
+                    };
+                    server.latency_seconds = latency.map(|time| time.as_secs_f64());
+                }
             }
-            Ok(contents) => {
-                server.restart_unnoticed = is_newer_than_known(shared, view, &server.address, &contents.run);
-                server.items = contents.memory.map(|_| contents.items);
-                server.bytes = contents.memory.and(contents.used_bytes);
-                server.limit_bytes = contents.memory.map(|(_, limit)| limit);
-                server.memory_shortage = contents.shortage;
-                server.evictions = contents.evictions;
-                server.idle_eviction_seconds = contents.idle_eviction_seconds;
-                (server.more).extend(
-                    contents
-                        .dashboard
-                        .map(|admin| ("dashboard".to_owned(), json!(admin))),
-                );
-                let (program, version) = contents.release.unzip();
-                server.program = program;
-                server.version = version.flatten();
-                // A replaced server has the name of its successor.
-                let latency = match medians.get(&server.name) {
-                    Some(median) if !server.leaves => Some(*median),
-                    _ => round_trip(shared, &used).await,
-                };
-                server.latency_seconds = latency.map(|time| time.as_secs_f64());
-            }
-        }
-        server
-    });
+            server
+        });
     Pool {
         servers: join_all(Vec::from_iter(servers)).await,
         name: pool.name,

@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::checks::{Pool, Server};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use servers::clock;
@@ -20,9 +22,12 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::Admin;
+use super::change::describe_change;
+use super::checks::listed;
 use super::peers::{Other, ask_all, others};
+use super::probe::probe;
 use super::recorder::{Recorder, STEP_SECONDS, state_directory};
-use control::shared::Shared;
+use proxy::route::pool::checked::PoolView;
 
 /// Each member records its own step within a second of its end. The others ask for it after this time.
 const ASK_AFTER: Duration = Duration::from_millis(1500);
@@ -110,6 +115,7 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
         let now = clock::unix().as_secs();
         let others = others(&admin);
         let own = LastStep::of(&recorder.history());
+        let lacks_step = own.is_none();
         let answers = ask_all(&others, "/history/step").await;
         let mut names = BTreeSet::from([shared.control_settings.name.as_str()]);
         let mut steps = Vec::new();
@@ -128,7 +134,7 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
         }
         match own {
             Some(own) => {
-                let machines = machines(shared, &recorder, &others, names.len());
+                let machines = machines(&admin, &recorder, &others, names.len()).await;
                 record.history.lock().record(now, &own, &steps, machines);
             }
             None => record.history.lock().advance(now),
@@ -141,6 +147,8 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
         {
             wants_fill = !record.fill_from(other).await;
         }
+        // The others record this step at the same moment, so only the next round is sure to get it from them.
+        wants_fill |= lacks_step;
         if round.is_multiple_of(SAVE_STEPS) {
             let record = Arc::clone(record);
             let _is_stopping = spawn_blocking(move || record.save()).await;
@@ -150,12 +158,14 @@ async fn run(record: SavedAtEnd, admin: Admin, recorder: Arc<Recorder>) {
 
 /// The state of the machines now, of which `counted` have given their figures.
 #[expect(clippy::cast_precision_loss, reason = "figures for a chart")]
-fn machines(shared: &Shared, recorder: &Recorder, others: &[Other], counted: usize) -> Machines {
-    let config = shared.proxy.config.load();
+async fn machines(admin: &Admin, recorder: &Recorder, others: &[Other], counted: usize) -> Machines {
+    let shared = &admin.shared;
+    let config = shared.proxy.config.load_full();
     let progress = shared.change.progress.borrow().clone();
     let Some(view) = config.pools.first() else {
         return Machines::default();
     };
+    let held_bytes = held_bytes(admin, recorder, view).await;
     let routers = others.iter().map(|other| &other.record.name);
     let routers = BTreeSet::from_iter(routers.chain([&shared.control_settings.name]));
     // A member that has stopped is no longer listed, but its server is. The zone has the name of a renamed machine.
@@ -176,15 +186,45 @@ fn machines(shared: &Shared, recorder: &Recorder, others: &[Other], counted: usi
         .iter()
         .filter(|server| filling.is_none_or(|filling| !filling.contains(&server.name)))
         .filter_map(|server| recorder.memory(&server.name));
-    let used = Vec::from_iter(in_sync.map(|memory| memory.used_bytes as f64));
-    let replicas = view.replicas().clamp(1, servers.len().max(1));
     Machines {
         counted: counted as f64,
         missing: (routers.len() + stopped.count()).saturating_sub(counted) as f64,
         servers: servers.len() as f64,
-        in_sync: used.len() as f64,
-        memory_bytes: used.iter().sum::<f64>() / used.len() as f64 * servers.len() as f64 / replicas as f64,
+        in_sync: in_sync.count() as f64,
+        memory_bytes: held_bytes.map_or(f64::NAN, |bytes| bytes as f64),
     }
+}
+
+/// The size of the pool's items, as `hearth status` gives it. The recorder does not visit leaving servers, so a resize
+/// asks all servers now.
+async fn held_bytes(admin: &Admin, recorder: &Recorder, view: &PoolView) -> Option<u64> {
+    let change = describe_change(admin);
+    let is_resized = change.pools.contains_key(&view.pool.name);
+    let servers = listed(view, &admin.shared)
+        .into_iter()
+        .map(|(server, used)| async move {
+            let figures = match used {
+                Some(used) if is_resized => {
+                    let contents = probe(&admin.shared, &used).await.ok();
+                    contents.and_then(|contents| Some((contents.items, contents.memory?.0)))
+                }
+                _ if server.leaves => None,
+                _ => (recorder.memory(&server.name)).map(|memory| (memory.items, memory.item_bytes)),
+            };
+            let (items, item_bytes) = figures.unzip();
+            Server {
+                items,
+                item_bytes,
+                ..server
+            }
+        });
+    let pool = Pool {
+        name: view.pool.name.clone(),
+        copies: view.replicas(),
+        servers: join_all(Vec::from_iter(servers)).await,
+        ..Pool::default()
+    };
+    operator::held_bytes(&pool, &change)
 }
 
 fn answer(admin: &Admin, field: &str, value: &Value) -> Response {

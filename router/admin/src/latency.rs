@@ -25,6 +25,14 @@ fn reading(shared: &Shared) -> BTreeMap<String, Totals> {
     totals.collect()
 }
 
+/// The time within which this share of the replies has come. `None` without replies.
+///
+/// A call to a member's own server returns before the worker reads its clock again, and is recorded as 0. It counts as
+/// the clock's resolution.
+pub(super) fn quantile(replies: &Totals, share: f64) -> Option<Duration> {
+    (replies.count() > 0).then(|| Duration::from_micros(replies.quantile(share).max(1)))
+}
+
 impl Latencies {
     /// Reads the counters until the runtime stops.
     pub(super) fn start(shared: &Arc<Shared>) -> Arc<Self> {
@@ -54,7 +62,7 @@ impl Latencies {
         let median = |(name, now): (String, Totals)| {
             let before = readings.front().and_then(|oldest| oldest.get(&name));
             let new = before.map(|before| now.since(before)).unwrap_or(now);
-            (new.count() >= REPLIES_MIN).then(|| (name, Duration::from_micros(new.quantile(0.5))))
+            Some((name, quantile(&new, 0.5)?)).filter(|_| new.count() >= REPLIES_MIN)
         };
         reading(shared).into_iter().filter_map(median).collect()
     }

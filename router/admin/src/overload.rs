@@ -2,19 +2,25 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use admin_api::overload::{AtServer, Recent, SECONDS};
 use parking_lot::Mutex;
+use servers::clock;
 
 use control::shared::Shared;
 use proxy::counters::{Registry, ServerCounters};
 use proxy::wire::failure::UpstreamError;
 use proxy::wire::request::Op;
 
-/// One reading of the counters for each of the last seconds, oldest first.
+/// The router's counters at earlier times.
 #[derive(Debug, Default)]
-pub(crate) struct Readings(Mutex<VecDeque<Recent>>);
+pub(crate) struct Readings {
+    /// One for each of the last seconds, oldest first.
+    latest: Mutex<VecDeque<Recent>>,
+    /// The count of failed requests, and when it was first seen.
+    failed: Mutex<Option<(u64, Instant)>>,
+}
 
 /// The counts since the router's start.
 fn reading(registry: &Registry) -> Recent {
@@ -58,6 +64,7 @@ impl Readings {
         tokio::spawn(async move {
             loop {
                 kept.add(reading(&shared.proxy.registry));
+                kept.since_last_failure(&shared.proxy.registry);
                 shared.next_beat(Duration::from_secs(1)).await;
             }
         });
@@ -65,15 +72,25 @@ impl Readings {
     }
 
     fn add(&self, reading: Recent) {
-        let mut readings = self.0.lock();
+        let mut readings = self.latest.lock();
         if readings.len() as u64 == SECONDS {
             readings.pop_front();
         }
         readings.push_back(reading);
     }
 
+    /// Notes new failures, and returns the time since a request last failed. It is exact to a second.
+    pub(crate) fn since_last_failure(&self, registry: &Registry) -> Option<Duration> {
+        let count = registry.sum(|worker| worker.failures.total());
+        let mut failed = self.failed.lock();
+        if count > failed.map_or(0, |(known, _)| known) {
+            *failed = Some((count, clock::now()));
+        }
+        failed.map(|(_, at)| clock::since(at))
+    }
+
     pub(crate) fn recent(&self, registry: &Registry) -> Recent {
-        let before = self.0.lock().front().cloned().unwrap_or_default();
+        let before = self.latest.lock().front().cloned().unwrap_or_default();
         let mut now = reading(registry);
         let subtract = |now: &mut u64, before: u64| *now = now.saturating_sub(before);
         subtract(&mut now.requests, before.requests);

@@ -9,7 +9,8 @@ use admin_api::checks::Shortage;
 use admin_api::preview::Lack;
 use client::Version;
 use coordination::contents::Run;
-use servers::key_list::refuses_key_lists;
+use invalidation::own_items::is_own_item;
+use servers::key_list::{KeyList, listed_key, refuses_key_lists};
 use servers::plain::connection;
 use servers::server::{Address, Server};
 use servers::{ServerStats, clock, proxy};
@@ -21,6 +22,8 @@ use control::observer::{Line, Reading};
 use control::shared::Shared;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Among more items than this, the few of the routers do not show.
+const LISTED_ITEMS_MAX: u64 = 100;
 const ROUND_TRIPS: usize = 5;
 const ROUND_TRIPS_WITHIN: Duration = Duration::from_millis(200);
 
@@ -78,6 +81,25 @@ pub(super) async fn probe(shared: &Shared, server: &Server) -> io::Result<Conten
         run: Run::from(stats),
         release: memory.map(|_| release(stats)),
     })
+}
+
+/// How many of a nearly empty server's `items` are those of clients. `None` for other servers, and without an answer.
+pub(super) async fn client_items(shared: &Shared, server: &Server, items: u64) -> Option<u64> {
+    if !(1..=LISTED_ITEMS_MAX).contains(&items) {
+        return None;
+    }
+    let count = async {
+        let connection = connection(server, &shared.proxy.settings.tls, TIMEOUT)
+            .await
+            .ok()?;
+        let mut list = KeyList::begin(connection).await.ok()?;
+        let mut items = 0;
+        while let Some(line) = list.next().await.ok()? {
+            items += u64::from(listed_key(&line).is_some_and(|key| !is_own_item(&key)));
+        }
+        Some(items)
+    };
+    timeout(TIMEOUT, count).await.ok()?
 }
 
 /// Where `server` shows its dashboard, if it listens on `admin`.

@@ -24,6 +24,8 @@ pub struct Progress {
     pub since: Option<Instant>,
     /// The records of the pools whose servers are changing, by pool name.
     pub pools: BTreeMap<String, ResizeRecord>,
+    /// The replication factor that each of these pools had before.
+    pub old_replicas: BTreeMap<String, usize>,
     /// The progress of the background copy: the fraction of the old servers' items that has been examined.
     /// It falls within a phase only if reads move the items.
     pub copied: f64,
@@ -108,6 +110,7 @@ impl Default for Progress {
             cleaning: BTreeSet::new(),
             withheld: BTreeSet::new(),
             unclean: 0,
+            old_replicas: BTreeMap::new(),
             routers_too_old: Vec::new(),
             moved_names: Vec::new(),
             save_error: None,

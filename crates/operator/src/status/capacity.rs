@@ -5,11 +5,9 @@
 use std::collections::BTreeMap;
 
 use admin_api::checks::{Overview, Pool, Server};
-use serde::Serialize;
-use service::number::{bytes, count};
+use service::number::bytes;
 
-use super::overview::Cluster as _;
-use crate::text::{percent, several, time};
+use crate::text::{several, time};
 
 /// A note appears if a pool can use less than this share of its servers' memory.
 const USABLE_SHARE_MIN: f64 = 0.95;
@@ -50,82 +48,9 @@ impl<'p> Capacity<'p> {
     }
 }
 
-/// What the pool of members holds, with each key counted once.
-#[derive(Debug, Serialize)]
-pub(super) struct Held {
-    items: u64,
-    /// Whether servers have evicted replicas. Some keys then have a single one, so there are more than `items`.
-    is_lower_limit: bool,
-    bytes: u64,
-    /// `None` unless each server has reported its limit.
-    usable_bytes: Option<u64>,
-    /// The share of its limit that the fullest server uses. That one evicts first.
-    full: f64,
-}
-
-impl Held {
-    /// Servers that are down or being refilled count like the mean of the others. `None` if there are no others.
-    #[expect(clippy::cast_possible_truncation, reason = "an estimate")]
-    pub(super) fn of(cluster: &Overview) -> Option<Self> {
-        let pool = cluster.pools.first()?;
-        let change = cluster.change();
-        // Until a resize has ended, the former servers have all keys.
-        let resize = change.pools.get(&pool.name);
-        let holds_keys = |server: &&Server| {
-            resize.is_none_or(|resize| resize.old.iter().any(|old| old.name == server.name))
-        };
-        let servers = Vec::from_iter(pool.servers.iter().filter(holds_keys));
-        let filling = change.copies.get(&pool.name).map(|replicas| &replicas.filling);
-        let whole = servers
-            .iter()
-            .filter(|server| filling.is_none_or(|filling| !filling.contains(&server.name)));
-        let whole = Vec::from_iter(
-            whole.filter_map(|server| Some((server.items?, server.bytes?, server.limit_bytes?))),
-        );
-        let full = whole
-            .iter()
-            .map(|(_, used, limit)| *used as f64 / (*limit).max(1) as f64)
-            .reduce(f64::max)?;
-        let scale = servers.len() as f64 / whole.len() as f64 / pool.copies.clamp(1, servers.len()) as f64;
-        let once = |of: fn(&(u64, u64, u64)) -> u64| {
-            (whole.iter().map(|usage| of(usage) as f64).sum::<f64>() * scale).round() as u64
-        };
-        let unreplicated = (pool.copies.min(servers.len()) < 2 && whole.len() == servers.len())
-            .then(|| once(|usage| usage.2));
-        Some(Self {
-            items: once(|usage| usage.0),
-            is_lower_limit: pool.copies.min(servers.len()) > 1
-                && servers.iter().any(|server| server.evictions > Some(0)),
-            bytes: once(|usage| usage.1),
-            usable_bytes: Capacity::of(pool)
-                .map(|capacity| capacity.usable_bytes)
-                .or(unreplicated),
-            full,
-        })
-    }
-
-    pub(super) fn summary(&self) -> String {
-        format!(
-            "{} full: {} {} {} in {}, each counted once",
-            percent(self.full),
-            if self.is_lower_limit { "at least" } else { "about" },
-            count(self.items),
-            if self.items == 1 { "item" } else { "items" },
-            bytes(self.bytes)
-        )
-    }
-}
-
-/// The share of all keys of which each server has a replica. It follows the weights, but a zone has at most one
-/// replica of a key if there are enough zones. With unequal weights or zones, it is an estimate.
-fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
-    let weight = |place: usize| {
-        servers[place]
-            .more
-            .get("weight")
-            .and_then(|weight| weight.as_f64())
-            .unwrap_or(1.0)
-    };
+/// The places of the servers, in groups that each have at most one replica of a key: zones if there are enough of them,
+/// and otherwise single servers.
+pub(super) fn replica_groups(servers: &[&Server], replicas: usize) -> Vec<Vec<usize>> {
     let mut zones = BTreeMap::<_, Vec<usize>>::new();
     for (place, server) in servers.iter().enumerate() {
         zones
@@ -133,10 +58,23 @@ fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
             .or_default()
             .push(place);
     }
-    let groups = match zones.len() >= replicas {
+    match zones.len() >= replicas {
         true => Vec::from_iter(zones.into_values()),
         false => (0..servers.len()).map(|place| vec![place]).collect(),
+    }
+}
+
+/// The share of all keys of which each server has a replica. It follows the weights, but a zone has at most one
+/// replica of a key if there are enough zones. With unequal weights or zones, it is an estimate.
+pub(super) fn key_shares(servers: &[&Server], replicas: usize) -> Vec<f64> {
+    let weight = |place: usize| {
+        servers[place]
+            .more
+            .get("weight")
+            .and_then(|weight| weight.as_f64())
+            .unwrap_or(1.0)
     };
+    let groups = replica_groups(servers, replicas);
     let weighted = |group: Vec<usize>| (group.iter().copied().map(weight).sum::<f64>(), group);
     let mut groups = Vec::from_iter(groups.into_iter().map(weighted));
     // The heaviest group comes first, because the others share what it cannot take.

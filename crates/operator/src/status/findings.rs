@@ -3,7 +3,7 @@
 use admin_api::checks::Overview;
 use serde_json::{Value, json};
 
-use super::capacity::Held;
+use super::held::Held;
 use super::machines::machines;
 use super::problems::{notes, problems};
 use super::readiness::{Readiness, safe_to_stop};

@@ -3,6 +3,7 @@
 mod backlog;
 pub(crate) mod capacity;
 pub(crate) mod findings;
+pub(crate) mod held;
 mod machines;
 pub(crate) mod members;
 mod overview;
@@ -128,7 +129,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     out.extend(
         machines
             .as_ref()
-            .and_then(|_| capacity::Held::of(cluster))
+            .and_then(|_| held::Held::of(cluster))
             .map(|held| paragraph("Memory    ", &held.summary())),
     );
     out += &running(&change);
@@ -210,9 +211,10 @@ fn last_line(cluster: &Overview, verdict: Verdict) -> String {
     let reports = cluster.reports().map(|(_, report)| report);
     let mut unkept = reports.flat_map(|report| report.unkept_promises.iter().flatten());
     let may_be_stale = unkept.any(|unkept| unkept.promise == "fresh");
+    let failed_share = overview::failed_share(cluster);
     let verdict = match verdict {
         Verdict::Unwell => return String::new(),
-        Verdict::Well if may_be_stale => "No problem was found",
+        Verdict::Well if may_be_stale || failed_share.is_some() => "No problem was found",
         Verdict::Well if cluster.unlisted_routers > 0 => "All is well with this router and its servers",
         Verdict::Well => "All is well",
         Verdict::Unknown => {
@@ -221,6 +223,7 @@ fn last_line(cluster: &Overview, verdict: Verdict) -> String {
             "No problem was found"
         }
     };
+    caveats.extend(failed_share.map(|share| format!("{} of the requests failed", percent(share))));
     if may_be_stale {
         caveats.push("reads can be stale (fresh: no)".to_owned());
     }
@@ -390,6 +393,44 @@ mod tests {
             screen.contains("684 pending for cache1, the oldest for 12 s"),
             "{screen}"
         );
+    }
+
+    #[test]
+    fn all_is_not_well_above_a_note_on_failed_requests() {
+        for (seconds_ago, is_over) in [
+            (json!(0), false),
+            (json!(14), false),
+            (Value::Null, false),
+            (json!(15), true),
+        ] {
+            let mut cluster = healthy();
+            cluster["pools"][0]["servers"].as_array_mut().unwrap().truncate(2);
+            let report = &mut cluster["routers"][1]["report"];
+            report["requests_per_second"] = json!(1000);
+            report["errors_per_second"] = json!(686);
+            report["failed_seconds_ago"] = seconds_ago;
+            let (problems, screen) = status(cluster);
+            assert_eq!(problems, 0, "{screen}");
+            assert_eq!(screen.contains("All is well"), is_over, "{screen}");
+            assert_eq!(
+                screen.contains("Note: 68.6 % of the requests failed"),
+                !is_over,
+                "{screen}"
+            );
+            assert_eq!(
+                screen.ends_with("but 68.6 % of the requests failed."),
+                !is_over,
+                "{screen}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_latency_is_zero() {
+        let mut cluster = healthy();
+        cluster["pools"][0]["servers"][0]["latency_seconds"] = json!(1e-6);
+        let (_, screen) = status(cluster);
+        assert!(screen.contains("<0.01 ms"), "{screen}");
     }
 
     #[test]

@@ -10,6 +10,9 @@ use crate::text::rate_period;
 
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
+/// If a larger share of the requests has failed in the last minute, all is not well until none has failed for this long.
+const FAILED_SHARE_MAX: f64 = 0.01;
+const RECOVERED_SECONDS: u64 = 15;
 
 /// The share of the gets at these routers that were hits in the last minute. `None` without gets.
 pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Option<f64> {
@@ -25,6 +28,16 @@ pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Opti
 /// The hit rate of all clients.
 pub(crate) fn hit_rate(cluster: &Overview) -> Option<f64> {
     hit_rate_at(cluster.reports().map(|(_, report)| report))
+}
+
+/// The share of the requests that have failed in the last minute, if they are many and the clients have not recovered.
+pub(super) fn failed_share(cluster: &Overview) -> Option<f64> {
+    let reports = || cluster.reports().map(|(_, report)| report);
+    let failed: f64 = reports().map(|report| report.errors_per_second).sum();
+    let requests: f64 = reports().map(|report| report.requests_per_second).sum();
+    let mut failing = reports().filter(|report| report.errors_per_second > 0.0);
+    let has_recovered = failing.all(|report| report.failed_seconds_ago >= Some(RECOVERED_SECONDS));
+    (failed > FAILED_SHARE_MAX * requests && !has_recovered).then(|| (failed / requests).min(1.0))
 }
 
 /// The time that the rates of the cluster cover.

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::change::{Change, Copies, Phase};
 use admin_api::checks::{Contact, Overview, Report, Server};
 
-use super::overview::{Cluster as _, period};
+use super::overview::{Cluster as _, failed_share, period};
 use super::problem::{Problem, problem};
 use super::router_problems::{CREDENTIALS_FIX, of_router};
 use super::{capacity, members, regions, shortage, slow, unwritten};
 use crate::text::{millis, percent, sentence, several};
 
-/// If a larger share of the requests has failed in the last minute, a note says so.
-const FAILED_SHARE_MAX: f64 = 0.01;
 /// A problem of more routers names only their number.
 const NAMED_MAX: usize = 3;
 
@@ -278,12 +276,10 @@ pub(crate) fn notes(cluster: &Overview) -> BTreeSet<String> {
     }
     notes.extend(unwritten::notes(cluster));
     notes.extend(capacity::notes(cluster));
-    let sum = |of: fn(&Report) -> f64| cluster.reports().map(|(_, report)| of(report)).sum::<f64>();
-    let failed = sum(|report| report.errors_per_second) / sum(|report| report.requests_per_second);
-    if failed > FAILED_SHARE_MAX {
+    if let Some(share) = failed_share(cluster) {
         notes.insert(format!(
             "{} of the requests failed in {}.",
-            percent(failed.min(1.0)),
+            percent(share),
             period(cluster)
         ));
     }

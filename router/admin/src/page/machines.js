@@ -1,7 +1,7 @@
 /* The parts of the dashboard that only a member has: the three answers at the top, one row for each machine, and what fills
    the memory. `page.js` calls them with the answer to `GET cluster/checks`, which is null until it has come. */
 /* global amount, ask, barOf, blocksOf, byId, chart, folded, listed, make, plural, put, tableOf, withCode, worstFirst, READS_MIN */
-/* exported arrangeForMember, clusterTitle, drawContents, drawInSync, drawMachines, machinesAreWell */
+/* exported arrangeForMember, checkedFindings, clusterTitle, drawContents, drawInSync, drawMachines, machinesAreWell */
 
 /* A cluster has the name "default" unless its operator has chosen one. */
 const clusterTitle = (status, cluster) => {
@@ -13,6 +13,16 @@ const clusterTitle = (status, cluster) => {
 const machinesAreWell = (checks) => {
   if (!checks?.machines) return ["dim", "Checking the machines"];
   return ["good", checks.machines.length === 1 ? "The machine is up" : `All ${amount(checks.machines.length)} machines are up`];
+};
+
+/* The headline, the problems and the three answers must agree, so all come from `checks`. The router's own findings can
+   be newer or older. They make the page check again, and lend their words to what the checks have confirmed. */
+const checkedFindings = (own, { machines, problems, may_stop: mayStop }) => {
+  const names = machines.filter((machine) => machine.state === "DOWN").map((machine) => machine.name);
+  const title = names.length > 3 ? `${names.length} machines are down` : `${listed(names)} ${names.length === 1 ? "is" : "are"} down`;
+  const down = names.length && problems.length ? [{ tone: "bad", title, codes: problems.map(({ code }) => code) }] : [];
+  const isConfirmed = ({ tone, codes }) => (tone === "good" ? mayStop.answer !== "yes" : problems.some(({ code }) => codes.includes(code)));
+  return [...down, ...own.filter(isConfirmed)];
 };
 
 /* Each figure has one place, so the hit rate moves to the top, and the memory's chart loses its number. */
@@ -27,7 +37,7 @@ const arrangeForMember = () => {
 const drawAnswers = ({ held, may_stop: mayStop, machines, problems }) => {
   put("full-now", amount(held?.full, "percent"));
   const room = held?.usable_bytes ? ` of ${amount(held.usable_bytes, "bytes")} usable` : "";
-  put("full-note", held ? `${held.is_lower_limit ? "At least" : "About"} ${plural(held.items, "item", "items")} in ${amount(held.bytes, "bytes")}${room}, each counted once` : "No server is in sync.");
+  put("full-note", held?.items === 0 ? "The cache has no items." : held ? `${held.is_lower_limit ? "At least" : "About"} ${plural(held.items, "item", "items")} in ${amount(held.bytes, "bytes")}${room}, each counted once` : "No server is in sync.");
   const [tone, word] = { yes: ["good", "Yes"], not_yet: ["warn", "Not yet"] }[mayStop.answer] ?? ["warn", "No"];
   Object.assign(byId("stop-now"), { textContent: word, className: `biggest ${tone}` });
   const evicts = machines.some((machine) => machine.evictions) ? ", unless they have evicted it" : "";

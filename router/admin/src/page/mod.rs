@@ -18,6 +18,7 @@ use service::charts::{Page, dashboard};
 
 use super::Admin;
 use super::forecast::{self, Keys};
+use super::latency::quantile;
 use super::mask::Mask;
 use super::misses::events::is_down;
 use super::recorder::Recorder;
@@ -178,8 +179,8 @@ fn pool(view: &PoolView, shared: &Shared, recorder: &Recorder) -> Value {
                 "memory_limit_bytes": memory.map(|memory| memory.limit_bytes),
                 "items": memory.map(|memory| memory.items),
                 "idle_eviction_seconds": memory.and_then(|memory| memory.idle_eviction_seconds),
-                "p50_us": latency.quantile(0.5),
-                "p99_us": latency.quantile(0.99),
+                "p50_us": quantile(&latency, 0.5).map(|time| time.as_micros()),
+                "p99_us": quantile(&latency, 0.99).map(|time| time.as_micros()),
             })
         })
         .collect();

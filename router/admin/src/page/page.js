@@ -118,16 +118,15 @@ const placeTables = (isWrong) => {
 };
 
 const drawState = (status, cluster) => {
-  const own = findings(status, cluster), checked = checks?.problems ?? [], troubles = own.filter(({ tone }) => tone !== "good");
+  const own = status.machine && checks?.machines ? checkedFindings(findings(status, cluster), checks) : findings(status, cluster);
+  const checked = checks?.problems ?? [], troubles = own.filter(({ tone }) => tone !== "good");
   const fall = fallOfHitRate() ? [{ tone: "warn", title: fallOfHitRate()[0], what: fallOfHitRate()[1], codes: [] }] : [];
   const others = checked.length ? [{ tone: "warn", title: plural(checked.length, "problem", "problems") }] : [];
   const [first] = [...troubles, ...others, ...fall, ...own], [tone, words] = first ? [first.tone, first.title] : allWell(status);
   showState(tone, words, status.machine ? clusterTitle(status, cluster) : `Hearth router on ${status.host}`);
   const about = `version ${status.version}, up ${lasting(status.uptime_seconds)}`;
   put("about", status.machine ? `shown by ${status.machine}, ${about}` : `${about}, ${plural(status.clients, "client", "clients")} here`);
-  /* The problem of a member's machine names all its consequences. */
-  const isMachineDown = checks?.routers?.[0]?.report?.member && checked.some(({ code }) => code === "server_silent");
-  const covered = [...checked.map(({ code }) => code), ...(isMachineDown ? ["machine_down", "copies_missing", "coordinator_unusable", "router_lost", "router_silent"] : [])];
+  const covered = checked.map(({ code }) => code);
   const isNew = ({ codes }) => !covered.some((code) => codes.includes(code)), rest = [...own, ...fall].filter(isNew);
   /* Drawing the same again would end a selection of text, and a screen reader would repeat it. */
   const said = JSON.stringify([checked, rest]), list = (some) => { const made = make("div"); made.append(...some.map(problemOf)); return made; };
@@ -135,7 +134,7 @@ const drawState = (status, cluster) => {
   byId("alarm").dataset.said = said;
   byId("alarm").hidden = !first;
   byId("alarm").className = `card alarm ${tone}`;
-  if (status.machine) return put("memory-note", "each item counted once");
+  if (status.machine) return put("memory-note", "the size of the items, each counted once");
   placeTables(troubles.length + checked.length > 0);
   const limits = new Map(status.pools.flatMap((pool) => pool.servers.map((server) => [server.name, server.memory_limit_bytes])));
   const isKnown = limits.size && [...limits.values()].every(Boolean);
@@ -165,8 +164,31 @@ const drawLines = () => {
   }
 };
 
+/* The database reads of a prefix in the last minute. Its reasons rest on a larger sample than its misses, and add up to
+   the exact number. */
+const readsOf = ({ miss_reasons: reasons, misses_per_second: misses = 0 }) => (reasons ? Object.values(reasons).reduce((sum, part) => sum + part, 0) : misses);
+
+/* The servers' estimate covers an hour, so it also has prefixes that nobody reads any more. Each prefix gets its present
+   reads from `traffic`, and those that are still read share what other memory changes. */
+const withPresentReads = (memory, traffic) => {
+  const now = memory.limits_bytes.indexOf(memory.limit_bytes), change = (one, i) => one.misses_per_second[i] - one.misses_per_second[now];
+  const longestFirst = [...memory.prefixes].sort((a, b) => b.prefix.length - a.prefix.length), reads = new Map();
+  for (const one of traffic.prefixes.filter((one) => one.hits_per_second || readsOf(one))) {
+    const known = longestFirst.find(({ prefix }) => one.name.startsWith(prefix));
+    if (known) reads.set(known, (reads.get(known) ?? 0) + readsOf(one));
+  }
+  const unread = memory.prefixes.filter((one) => !reads.has(one));
+  const scale = (i) => change(memory, i) / (change(memory, i) - unread.reduce((sum, one) => sum + change(one, i), 0));
+  const then = (one, today, i) => {
+    const moved = memory.is_of_clients && Number.isFinite(scale(i)) ? Math.max(0, scale(i)) * change(one, i) : change(one, i);
+    return Math.max(0, Math.min(today + moved, Math.max(today, memory.misses_per_second[i])));
+  };
+  const prefixes = [...reads].sort((a, b) => b[1] - a[1]).map(([one, today]) => ({ prefix: one.prefix, misses_per_second: memory.limits_bytes.map((_, i) => then(one, today, i)) }));
+  return { ...memory, prefixes };
+};
+
 /* What another amount of memory would change for a pool. */
-const memoryOf = ({ name, memory, servers }) => {
+const memoryOf = ({ name, memory, servers }, traffic) => {
   const card = make("section", null, "card"), head = card.appendChild(make("div", null, "head"));
   head.append(make("h2", `What would more or less memory change for pool ${name}?`));
   if (servers.some(isDown)) {
@@ -178,14 +200,15 @@ const memoryOf = ({ name, memory, servers }) => {
     return card;
   }
   if (memory.is_per_server) head.append(make("span", "memory of each server", "dim"));
-  card.appendChild(make("div", null, "scroll")).append(memoryTable(memory, memory.limit_bytes));
+  card.appendChild(make("div", null, "scroll")).append(memoryTable(withPresentReads(memory, traffic), memory.limit_bytes));
+  for (const why of new Set((memory.unknown ?? []).filter(Boolean).map((one) => one.why))) card.append(make("p", why, "warn"));
   card.append(make("p", memory.is_of_clients ? "“Now” is what all clients have counted. The rest is simulated with a sample of their requests. “hearth forecast” adds other machines and replicas." : MEMORY_NOTE, "dim"));
   return card;
 };
 
 let overloaded = [];
-const drawPools = (status, current) => {
-  byId("memories").replaceChildren(...status.pools.filter((pool) => pool.servers.length).map(memoryOf));
+const drawPools = (status, { traffic }, current) => {
+  byId("memories").replaceChildren(...status.pools.filter((pool) => pool.servers.length).map((pool) => memoryOf(pool, traffic)));
   if (status.machine) return drawMachines(status, checks);
   byId("pools").replaceChildren(...status.pools.map((pool) => {
     const card = make("section", null, "card scroll"), head = card.appendChild(make("div", null, "head"));
@@ -284,9 +307,7 @@ const drawCluster = (status, cluster) => {
   const kinds = traffic.prefixes.map((one) => {
     const { hits_per_second: hits = 0, misses_per_second: misses = 0 } = one;
     const samples = (hits + misses) * seconds / 64, rate = samples >= SAMPLES_MIN ? estimated(hits / (hits + misses), samples) : "too few reads";
-    /* The reasons rest on a larger sample, and add up to the exact number of misses. */
-    const reads = one.miss_reasons ? Object.values(one.miss_reasons).reduce((sum, part) => sum + part, 0) : misses;
-    return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(reads, "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
+    return [one.name || "other keys", rate, amount(one.requests_per_second, "per second"), amount(readsOf(one), "per second"), `${amount(one.bytes_per_second, "bytes")}/s`, one.main_reason ?? "–"];
   });
   const kindsTable = (some) => blocksOf(["Keys that begin with", "Hit rate", "Requests", "Database reads", "Traffic", "Main reason for misses"], some, ["", "", "", "", "", "text reason"]);
   byId("unlock").hidden = !cluster.are_keys_masked;
@@ -345,7 +366,7 @@ const json = async (path) => (await ask(path)).json();
 const redraw = () => {
   if (!last) return;
   drawState(...last);
-  drawPools(last[0], current);
+  drawPools(...last, current);
   drawScopes(...last);
   drawPending(...last);
 };

@@ -17,7 +17,7 @@ use servers::clock;
 use servers::server::Address;
 use service::exposition::Exposition;
 use service::histogram::Totals;
-use service::history::{self, Counted, History, Kind as Group, Measure, Point, Subject, Tone};
+use service::history::{self, Counted, History, Kind as Group, MarkId, Measure, Point, Subject, Tone};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -27,7 +27,7 @@ use super::misses::report::{self, Explained};
 use super::misses::servers::Visit;
 use super::misses::{Explainer, News};
 use super::request_logs::Logs;
-use super::{forecast, overload};
+use super::{forecast, latency, overload};
 use control::observer::{Observer, period_seconds};
 use control::shared::Shared;
 use needed::{Needed, Traffic};
@@ -48,18 +48,20 @@ const FORECAST_SECONDS: u64 = 30;
 const FEW_ROUTERS: usize = 20;
 /// How often the chart history is saved to disk. A crash loses at most this much history.
 const SAVE_SECONDS: u64 = 600;
-/// The same for a router whose history the dashboards of others add up. Members record their sum instead.
+/// The same for a router whose history the dashboards of others add up, and while an event costs hits.
 pub(super) const SHARED_SAVE_SECONDS: u64 = 60;
 /// The length of the charts' finest step.
 pub(super) const STEP_SECONDS: u64 = 10;
 /// A new event, such as the router's start, shortens that time to this. The next start thus knows of the servers and
-/// their outages also after a crash.
+/// their outages also after a crash. Failed requests and the end of a cost do the same.
 const EVENT_SAVE_SECONDS: u64 = 11;
 
 /// A server's memory statistics.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ServerMemory {
     pub(super) used_bytes: u64,
+    /// The part of that which holds items.
+    pub(super) item_bytes: u64,
     pub(super) limit_bytes: u64,
     pub(super) items: u64,
     pub(super) idle_eviction_seconds: Option<u64>,
@@ -298,11 +300,33 @@ impl Drop for SavedAtEnd {
     }
 }
 
+/// Shows whether the events of a history have changed since it was saved.
+#[derive(Default)]
+struct Events {
+    /// The last event, the failed requests of all, and the number of costs that have ended.
+    outline: (Option<MarkId>, u64, usize),
+    hits_lost: u64,
+}
+
+impl Events {
+    fn of(history: &History) -> Self {
+        let costs = || history.marks_with_costs().filter_map(|(_, cost)| cost);
+        let failed = costs()
+            .map(|cost| cost.failed_requests)
+            .fold(0, u64::saturating_add);
+        let ended = costs().filter(|cost| cost.normal_after_seconds.is_some());
+        Self {
+            outline: (history.mark_ids().last(), failed, ended.count()),
+            hits_lost: costs().map(|cost| cost.hits_lost).fold(0, u64::saturating_add),
+        }
+    }
+}
+
 async fn record(saved: SavedAtEnd) {
     let SavedAtEnd(recorder, shared) = &saved;
     let mut before = Before::default();
     let mut saved_at = clock::unix().as_secs();
-    let mut saved_mark = None;
+    let mut saved_events = Events::default();
     loop {
         let now = clock::unix().as_secs();
         if recorder.history.lock().is_due(now) {
@@ -311,17 +335,18 @@ async fn record(saved: SavedAtEnd) {
             shared.proxy.registry.by_prefix.lock().learn();
         }
         drop(recorder.update_request_logs(shared));
-        let mark = recorder.history.lock().mark_ids().last();
-        let pause = match mark == saved_mark {
-            false => EVENT_SAVE_SECONDS,
-            true if shared.proxy.cluster.is_some() && shared.proxy.settings.member.is_none() => {
-                SHARED_SAVE_SECONDS
-            }
-            true => SAVE_SECONDS,
+        let events = Events::of(&recorder.history.lock());
+        let is_shared = shared.proxy.cluster.is_some() && shared.proxy.settings.member.is_none();
+        let pause = if events.outline != saved_events.outline {
+            EVENT_SAVE_SECONDS
+        } else if is_shared || events.hits_lost != saved_events.hits_lost {
+            SHARED_SAVE_SECONDS
+        } else {
+            SAVE_SECONDS
         };
         if now >= saved_at + pause {
             saved_at = now;
-            saved_mark = mark;
+            saved_events = events;
             // This thread also renews the router's session, so it must not wait for a disk.
             let recorder = Arc::clone(recorder);
             let _is_stopping = spawn_blocking(move || recorder.save()).await;
@@ -344,10 +369,8 @@ impl Recorder {
             let point = match old {
                 Some((old, times)) if !is_first => {
                     let new = latency.since(times);
-                    let quantile = |share| match new.count() {
-                        0 => f64::NAN,
-                        _ => Duration::from_micros(new.quantile(share)).as_secs_f64(),
-                    };
+                    let quantile =
+                        |share| latency::quantile(&new, share).map_or(f64::NAN, |time| time.as_secs_f64());
                     let point = counted.rates(old, seconds);
                     point
                         .with(Measure::Median, quantile(0.5))
@@ -522,6 +545,7 @@ impl ServerMemory {
         let figures = &visit.figures;
         let first = Self {
             used_bytes: figures.used_bytes,
+            item_bytes: figures.item_bytes.min(figures.used_bytes),
             limit_bytes: figures.limit_bytes,
             items: figures.items,
             idle_eviction_seconds: figures.idle_eviction_seconds,

@@ -102,6 +102,10 @@ impl Driver {
                 Some(since) if before.phase == phase => Some(since),
                 _ => Some(clock::now()),
             },
+            old_replicas: changing
+                .clone()
+                .map(|(pool, record)| (pool.clone(), record.old_spread.copies))
+                .collect(),
             pools: changing
                 .map(|(pool, record)| (pool.clone(), record.ring.clone()))
                 .collect(),
