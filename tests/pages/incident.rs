@@ -5,9 +5,8 @@ use tests::{
     cluster::server_list,
     fault::{Fault, FaultProxy},
     process::{Process, Program},
+    tab::Tab,
 };
-
-use crate::tab::Tab;
 
 const IS_GREEN: &str = "state.className === 'state good' && /^updated \\d+ s ago/.test(age.innerText)";
 const IS_STALE: &str = "document.title.startsWith('Unreachable') && /stale.* UTC\\+5:30/.test(stale.innerText)

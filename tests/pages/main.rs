@@ -7,4 +7,3 @@ mod incident;
 mod node;
 mod past;
 mod router;
-mod tab;

@@ -31,6 +31,7 @@ pub mod replicas;
 pub mod scrape;
 mod settle;
 pub mod sockets;
+pub mod tab;
 pub mod transcript;
 
 pub use eventually::eventually;

@@ -16,5 +16,6 @@ mod restarts;
 mod site;
 mod staged;
 mod tokens;
+mod totals;
 mod upgrade;
 mod upkeep;

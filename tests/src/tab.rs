@@ -9,11 +9,14 @@ use std::{
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tests::{eventually, process::on_path};
+
+use crate::{eventually, process::on_path};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(crate) struct Tab {
+/// A page in a browser of its own.
+#[derive(Debug)]
+pub struct Tab {
     browser: Child,
     replies: BufReader<ChildStdout>,
     session: Option<Value>,
@@ -23,7 +26,7 @@ pub(crate) struct Tab {
 
 impl Tab {
     /// Opens the dashboard at `admin` on a phone in India. `None` without a browser.
-    pub(crate) fn open(admin: SocketAddr) -> Option<Self> {
+    pub fn open(admin: SocketAddr) -> Option<Self> {
         let chromium = on_path("chromium")
             .inspect_err(|why| eprintln!("skipped: {why}"))
             .ok()?;
@@ -95,13 +98,14 @@ impl Tab {
         }
     }
 
-    fn value(&mut self, expression: &str) -> Value {
+    /// The value of a JavaScript expression in the page.
+    pub fn value(&mut self, expression: &str) -> Value {
         self.call("Runtime.evaluate", &json!({"expression": expression}))["result"]["value"].take()
     }
 
     /// Waits until a JavaScript expression is true in the page.
     #[track_caller]
-    pub(crate) fn until(&mut self, condition: &str) {
+    pub fn until(&mut self, condition: &str) {
         eventually(TIMEOUT, condition, || match self.value(condition) == true {
             true => Ok(()),
             false => Err(self.value("document.body?.innerText").to_string()),

@@ -1,0 +1,151 @@
+//! An open dashboard shows the failed requests, the items and the memory that a client counts, whatever the machines do.
+
+use std::thread;
+
+use tests::client::Client;
+use tests::eventually;
+use tests::tab::Tab;
+
+use super::site::{Site, TIMEOUT, run};
+
+const KEYS: u32 = 600;
+const WRITERS: u32 = 20;
+const VALUE: [u8; 1000] = [b'v'; 1000];
+/// A total follows from some of the servers, whose shares of so few keys are a little uneven.
+const TOLERANCE: f64 = 0.07;
+
+/// Notes in `contradiction` whenever the answer "Yes" stands beside a machine that is down.
+const WATCH_THE_TOP: &str = "new MutationObserver(() => {
+    if (byId('stop-now').innerText === 'Yes' && /down/.test(state.innerText + alarm.innerText)) window.contradiction = document.body.innerText;
+}).observe(document.body, { subtree: true, childList: true }) ?? true";
+const FAILED_REQUESTS: &str = r"[...events.textContent.matchAll(/about (\d+) requests failed/g)].reduce((sum, [, count]) => sum + Number(count), 0)";
+
+fn key(number: u32) -> String {
+    format!("page:{number:04}")
+}
+
+/// Stores all keys, and returns how many stores have failed. A store takes a while to fail, so several clients share them.
+fn store(site: &Site) -> u32 {
+    let store_from = |first: u32, mut client: Client| {
+        let fails = |number: &u32| client.try_set(&key(*number), 0, &VALUE).expect("a reply") != "STORED";
+        (first..KEYS)
+            .step_by(WRITERS as usize)
+            .filter(fails)
+            .map(|_| 1)
+            .sum::<u32>()
+    };
+    thread::scope(|threads| {
+        let writers = Vec::from_iter((0..WRITERS).map(|first| {
+            let client = site.client(1);
+            threads.spawn(move || store_from(first, client))
+        }));
+        writers
+            .into_iter()
+            .map(|writer| writer.join().expect("no panic"))
+            .sum()
+    })
+}
+
+/// Reads all keys, and returns how many have an item.
+fn read(client: &mut Client) -> u32 {
+    let hits = |number: &u32| matches!(client.try_get(&key(*number)).expect("a reply"), Ok(Some(_)));
+    (0..KEYS).filter(hits).map(|_| 1).sum()
+}
+
+/// Waits until the dashboard's headline has these words, and it shows what the client has counted.
+#[track_caller]
+fn shows(tab: &mut Tab, headline: &str, items: u32, failed: u32) {
+    let bytes = f64::from(items) * (key(0).len() + VALUE.len()) as f64;
+    let is_near = |shown: &str, counted: f64| {
+        let shown: f64 = shown.replace(',', "").parse().expect("a number");
+        (shown / counted - 1.0).abs() < TOLERANCE
+    };
+    eventually(TIMEOUT, headline, || {
+        let shown = tab.value(&format!(
+            "`${{state.innerText}}|${{byId('full-note').innerText}}|${{{FAILED_REQUESTS}}}`"
+        ));
+        let shown = shown.as_str().unwrap_or_default();
+        let is_right = match Vec::from_iter(shown.split('|'))[..] {
+            [state, held, failures]
+                if let ["About", count, "items", "in", size, unit, ..] =
+                    Vec::from_iter(held.split(' '))[..] =>
+            {
+                state.contains(headline)
+                    && is_near(count, items.into())
+                    && unit.starts_with("KiB")
+                    && is_near(size, bytes / 1024.0)
+                    && failures == failed.to_string()
+            }
+            _ => false,
+        };
+        is_right.then_some(()).ok_or(format!(
+            "{shown}, and not {items} items and {failed} failed requests"
+        ))
+    });
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_dashboard_counts_as_a_client_does_through_crashes_a_join_restarts_and_a_slow_removal() {
+    let mut site = Site::new(&[1, 2, 3]);
+    site.found();
+    let Some(mut tab) = Tab::open(site.admin(1).parse().expect("an address")) else {
+        return;
+    };
+    tab.until(
+        "byId('full-note').innerText === 'The cache has no items.' && byId('stop-now').innerText === 'Yes'",
+    );
+    tab.until(&format!("!!({WATCH_THE_TOP})"));
+    // The list shows only its newest rows at first.
+    tab.until("!!unfolded.add('events')");
+    let mut client = site.client(1);
+    assert_eq!(store(&site), 0);
+
+    site.boot(&[(4, "")]);
+    site.has_servers("web1=1 web2=2 web3=3 web4=4");
+    shows(&mut tab, "All 4 machines are up", read(&mut client), 0);
+
+    site.crash(2);
+    shows(&mut tab, "web2 is down", read(&mut client), 0);
+
+    // Some keys now have no replica. The router answers their gets as misses.
+    site.crash(3);
+    let items = read(&mut client);
+    let failed = KEYS - items + store(&site) + store(&site);
+    assert!(items < KEYS * 9 / 10 && failed > KEYS - items, "{items} {failed}");
+    shows(&mut tab, "web2 and web3 are down", items, failed);
+
+    site.boot(&[(2, ""), (3, "")]);
+    site.hearth(1, "wait --safe --within 2m");
+    assert_eq!(store(&site), 0);
+    // Each machine restarts with a migration rate that lets no resize end by itself.
+    for machine in [4, 3, 2, 1] {
+        site.stop(&[machine]);
+        site.boot(&[(machine, "--router-args=--migration-rate=1")]);
+        site.hearth(machine, "wait --safe --within 2m");
+    }
+    let mut client = site.client(1);
+    shows(&mut tab, "All 4 machines are up", read(&mut client), failed);
+
+    // The reads migrate their items, which the leaving server keeps too.
+    run(&site.command(1, "remove web4 --yes --within 1s"));
+    site.status_says(1, 0, &["migrating items"]);
+    shows(&mut tab, "A resize is running", read(&mut client), failed);
+    site.hearth(1, "confirm --cold --yes");
+    assert_eq!(store(&site), 0);
+    site.stop(&[4]);
+    shows(&mut tab, "All 3 machines are up", read(&mut client), failed);
+
+    let events = tab.value("events.textContent");
+    for event in [
+        "web4 joined",
+        "web2 is down",
+        "web3 is down",
+        "web2 is up again",
+        "web3 is up again",
+    ] {
+        assert_eq!(events.to_string().matches(event).count(), 1, "{event}: {events}");
+    }
+    assert_eq!(tab.value("window.contradiction"), serde_json::Value::Null);
+    tab.until("!/(^|[^\\d.,])0 µs/.test(machines.textContent + [...latency.querySelectorAll('td')].map((cell) => cell.textContent).join(' '))");
+}
