@@ -62,7 +62,7 @@ impl Latencies {
         let median = |(name, now): (String, Totals)| {
             let before = readings.front().and_then(|oldest| oldest.get(&name));
             let new = before.map(|before| now.since(before)).unwrap_or(now);
-            Some((name, quantile(&new, 0.5)?)).filter(|_| new.count() >= REPLIES_MIN)
+            (new.count() >= REPLIES_MIN).then_some((name, quantile(&new, 0.5)?))
         };
         reading(shared).into_iter().filter_map(median).collect()
     }
