@@ -125,6 +125,7 @@ const follow = (program, update) => {
     paintState("bad", "Unreachable");
   };
   const SILENT = "it hangs, or the network drops its packets";
+  const NO_TICKET = "this browser's ticket or password has ended. For a new ticket, run `hearth dashboard` on a member";
   const round = async () => {
     const overdue = setTimeout(warn, OVERDUE_MS, SILENT);
     try {
@@ -133,7 +134,7 @@ const follow = (program, update) => {
       setStale(false);
       draw();
     } catch (error) {
-      warn(error.status ? `its address returns HTTP ${error.status}` : ["TimeoutError", "AbortError"].includes(error.name) ? SILENT : "it has stopped, or there is no route to it");
+      warn(error.status === 401 ? NO_TICKET : error.status ? `its address returns HTTP ${error.status}` : ["TimeoutError", "AbortError"].includes(error.name) ? SILENT : "it has stopped, or there is no route to it");
     }
     clearTimeout(overdue);
     showAge();
