@@ -205,7 +205,6 @@ mod tests {
                 name: server.to_owned(),
                 address: address.to_owned(),
                 zone: name.to_owned(),
-                ..Default::default()
             }),
             ..Default::default()
         }
