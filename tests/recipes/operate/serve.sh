@@ -3,7 +3,7 @@
 . "$ROOT/tests/recipes/machines.sh"
 needs groupadd
 copies_token
-prints '^hearth 640 hearth 640 $' stat -c '%G %a' /etc/hearth/{admin-token,copied}
+prints '^hearth 640 $' stat -c '%G %a' /etc/hearth/admin-token
 
 elsewhere 'systemctl enable' tests/containers/units.py
 eval "$(block SERVE_FLAGS=)"

@@ -349,8 +349,8 @@ impl Tls {
 
     /// Starts a TLS session with a newly accepted client. The handshake runs during the first reads.
     pub fn accept(&self, stream: TcpStream) -> Option<Session> {
-        // There may be thousands of clients, so they get no read buffer.
-        let accept = (self.0.made.load().acceptor.as_ref()?).accept(BufReader::with_capacity(0, stream));
+        // There may be thousands of clients, so their reads bypass the buffer. It cannot be empty.
+        let accept = (self.0.made.load().acceptor.as_ref()?).accept(BufReader::with_capacity(1, stream));
         Some(Session::accepting(accept, Arc::clone(&self.0.handshakes)))
     }
 }
