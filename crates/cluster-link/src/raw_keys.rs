@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
@@ -28,10 +29,11 @@ pub fn ring_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// AES-128 needs less CPU time than rustls's first choice, and is as strong as the key exchange.
+/// Both need less CPU time than rustls's first choices, P-384 and AES-256, and are as strong as the key.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(CryptoProvider {
         cipher_suites: vec![TLS13_AES_128_GCM_SHA256],
+        kx_groups: vec![X25519],
         ..ring_provider()
     })
 });
