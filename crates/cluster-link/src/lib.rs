@@ -12,11 +12,13 @@
 //! A [`Keyring`] has several keys while a token is rotated. Members with a CA show certificates in the handshake, and then
 //! prove the key in one more round trip.
 
-mod binding;
-mod handshake;
 mod key;
+
+mod binding;
 mod keyring;
 mod raw_keys;
+
+mod handshake;
 
 #[cfg(test)]
 mod tests;

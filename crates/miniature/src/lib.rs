@@ -52,6 +52,7 @@ fn is_drawn(number: u64, share: f64) -> bool {
 }
 
 #[cfg(test)]
-mod coverage;
-#[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod coverage;

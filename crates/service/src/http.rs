@@ -12,8 +12,8 @@ use hyper::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::admin::Token;
 use crate::http_failure::failure;
+use crate::token::Token;
 
 /// Maximum size of a response's body, in bytes. It fits thousands of records of the coordination store.
 const ANSWER_MAX_BYTES: usize = 16 << 20;

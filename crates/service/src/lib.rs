@@ -20,10 +20,13 @@ pub mod text;
 mod version;
 
 pub mod histogram;
-pub mod http;
 pub mod text_file;
 
 pub mod secret_file;
+
+mod token;
+
+pub mod http;
 
 pub mod admin;
 

@@ -16,4 +16,5 @@ pub(crate) mod recorder;
 pub(crate) mod recovery;
 pub(crate) mod remedy;
 pub(crate) mod result;
+pub(crate) mod tally;
 pub(crate) mod workloads;

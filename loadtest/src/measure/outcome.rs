@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::workloads::{Checks, WorkloadFigures};
+use super::workloads::{Checks, Kind};
 
 /// The version of the `run.json` schema. Increment it when a field is changed or removed, but not when one is
 /// added.
@@ -618,6 +618,54 @@ pub(crate) enum ThresholdEnd {
     Failed,
     /// The threshold was not judged, because the machine was too busy or a simulation cannot tell.
     Void,
+}
+
+/// The results of one named workload. It has the spans of a run, so the same metrics read them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WorkloadFigures {
+    pub name: String,
+    pub kind: Kind,
+    /// Its gets, hits and misses leave out the warm-up.
+    pub run: Span,
+    pub phases: Vec<Span>,
+}
+
+impl WorkloadFigures {
+    /// The span of a phase, or of the whole run if `phase` is empty.
+    pub(crate) fn span(&self, phase: &str) -> Option<&Span> {
+        match phase {
+            "" => Some(&self.run),
+            _ => self.phases.iter().find(|span| span.name == phase),
+        }
+    }
+}
+
+impl Figures {
+    /// The workload that a [scope](super::workloads::scope) names, and its phase.
+    pub(crate) fn workload_of<'s>(&self, scope: &'s str) -> Option<(&WorkloadFigures, &'s str)> {
+        let (phase, name) = scope.split_once('.').unwrap_or(("", scope));
+        let workload = self.workloads.iter().find(|workload| workload.name == name)?;
+        Some((workload, phase))
+    }
+
+    /// Adds a workload. Its checks and its wrong and stale values also count for the run and its phases.
+    pub(crate) fn add_workload(&mut self, workload: WorkloadFigures) {
+        for span in self.phases.iter_mut() {
+            if let Some(own) = workload.span(&span.name) {
+                add_findings(span, own);
+            }
+        }
+        add_findings(&mut self.run, &workload.run);
+        self.workloads.push(workload);
+    }
+}
+
+fn add_findings(span: &mut Span, of_workload: &Span) {
+    span.checks.add(&of_workload.checks);
+    span.totals.verified += of_workload.totals.verified;
+    span.totals.mismatches += of_workload.totals.mismatches;
+    span.totals.stale_reads += of_workload.totals.stale_reads;
+    span.totals.abandoned_writes += of_workload.totals.abandoned_writes;
 }
 
 #[cfg(test)]

@@ -1,9 +1,6 @@
-//! The figures of a scenario's named workloads. Each has the spans of a run, so the same metrics read them.
+//! The kinds of a scenario's named workloads, their metrics, and what their clients verify.
 
 use serde::{Deserialize, Serialize};
-
-use super::histogram::Micros;
-use super::outcome::{Figures, Span, Totals};
 
 /// What the clients of a named workload do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +101,7 @@ impl Checks {
         self.granted_locks + self.refused_locks + self.lost_locks > 0
     }
 
-    fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         self.session_reads += other.session_reads;
         self.visits += other.visits;
         self.logouts += other.logouts;
@@ -117,127 +114,10 @@ impl Checks {
     }
 }
 
-/// The results of one named workload.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct WorkloadFigures {
-    pub name: String,
-    pub kind: Kind,
-    /// Its gets, hits and misses leave out the warm-up.
-    pub run: Span,
-    pub phases: Vec<Span>,
-}
-
-impl WorkloadFigures {
-    /// The span of a phase, or of the whole run if `phase` is empty.
-    pub(crate) fn span(&self, phase: &str) -> Option<&Span> {
-        match phase {
-            "" => Some(&self.run),
-            _ => self.phases.iter().find(|span| span.name == phase),
-        }
-    }
-}
-
 /// What stands before a metric of a workload: `WORKLOAD`, or `PHASE.WORKLOAD`.
 pub(crate) fn scope(phase: &str, workload: &str) -> String {
     match phase {
         "" => workload.to_owned(),
         _ => format!("{phase}.{workload}"),
-    }
-}
-
-impl Figures {
-    /// The workload that a [`scope`] names, and its phase.
-    pub(crate) fn workload_of<'s>(&self, scope: &'s str) -> Option<(&WorkloadFigures, &'s str)> {
-        let (phase, name) = scope.split_once('.').unwrap_or(("", scope));
-        let workload = self.workloads.iter().find(|workload| workload.name == name)?;
-        Some((workload, phase))
-    }
-
-    /// Adds a workload. Its checks and its wrong and stale values also count for the run and its phases.
-    pub(crate) fn add_workload(&mut self, workload: WorkloadFigures) {
-        for span in self.phases.iter_mut() {
-            if let Some(own) = workload.span(&span.name) {
-                add_findings(span, own);
-            }
-        }
-        add_findings(&mut self.run, &workload.run);
-        self.workloads.push(workload);
-    }
-}
-
-fn add_findings(span: &mut Span, of_workload: &Span) {
-    span.checks.add(&of_workload.checks);
-    span.totals.verified += of_workload.totals.verified;
-    span.totals.mismatches += of_workload.totals.mismatches;
-    span.totals.stale_reads += of_workload.totals.stale_reads;
-    span.totals.abandoned_writes += of_workload.totals.abandoned_writes;
-}
-
-/// A span that is being counted.
-#[derive(Debug, Default)]
-struct OpenSpan {
-    span: Span,
-    latency: Micros,
-}
-
-impl OpenSpan {
-    fn so_far(&self) -> Span {
-        Span {
-            latency: self.latency.percentiles(),
-            ..self.span.clone()
-        }
-    }
-}
-
-/// Counts for one workload. Everything counts for the phase in which it is seen.
-#[derive(Debug, Default)]
-pub(crate) struct Tally {
-    run: OpenSpan,
-    phase: OpenSpan,
-    earlier_phases: Vec<Span>,
-}
-
-impl Tally {
-    pub(crate) fn begin_phase(&mut self, name: &str, kind: &str) {
-        // The load starts a moment before its first phase.
-        if !self.phase.span.name.is_empty() {
-            self.earlier_phases.push(std::mem::take(&mut self.phase).so_far());
-        }
-        name.clone_into(&mut self.phase.span.name);
-        kind.clone_into(&mut self.phase.span.kind);
-    }
-
-    pub(crate) fn count(&mut self, change: impl Fn(&mut Totals)) {
-        change(&mut self.run.span.totals);
-        change(&mut self.phase.span.totals);
-    }
-
-    /// Like [`Tally::count`], for the counts of the hit rate. That of a whole run leaves out the warm-up.
-    pub(crate) fn count_read(&mut self, change: impl Fn(&mut Totals)) {
-        if self.phase.span.kind != "warmup" {
-            change(&mut self.run.span.totals);
-        }
-        change(&mut self.phase.span.totals);
-    }
-
-    pub(crate) fn check(&mut self, change: impl Fn(&mut Checks)) {
-        change(&mut self.run.span.checks);
-        change(&mut self.phase.span.checks);
-    }
-
-    pub(crate) fn record_latency(&mut self, nanos: u64) {
-        self.run.latency.record(nanos);
-        self.phase.latency.record(nanos);
-    }
-
-    pub(crate) fn figures(&self, name: &str, kind: Kind) -> WorkloadFigures {
-        let mut phases = self.earlier_phases.clone();
-        phases.push(self.phase.so_far());
-        WorkloadFigures {
-            name: name.to_owned(),
-            kind,
-            run: self.run.so_far(),
-            phases,
-        }
     }
 }

@@ -559,7 +559,7 @@ fn phase(
     before: &[Phase],
 ) -> std::result::Result<Phase, (&'static str, String, &'static str)> {
     let name = entry.name;
-    if name == "t" || !threshold::is_free_name(&name) {
+    if name == "t" || !super::names::is_free_name(&name) {
         let expected = "expected a lower-case letter, then letters, digits or _, and neither `t` nor a word like `and`: names are used in expressions";
         return Err(("name", format!("`{name}` cannot name a phase"), expected));
     }

@@ -5,6 +5,7 @@ pub(crate) mod builtin;
 mod checked;
 mod de;
 mod members;
+mod names;
 mod overrides;
 mod read;
 pub(crate) mod threshold;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::overrides::Result;
 use super::words::{VALUE_SIZE_MAX, between, count, share};
-use super::{Phase, Size, Time, UNSAMPLED_KEYS_MAX, alpha, de, threshold};
+use super::{Phase, Size, Time, UNSAMPLED_KEYS_MAX, alpha, de, names};
 use crate::document::diagnostic::Diagnostic;
 use crate::document::tree::{Entry, Node, Value};
 use crate::measure::metrics::METRICS;
@@ -167,7 +167,7 @@ fn check_name(entry: &Entry, phases: &[Phase]) -> Result<()> {
     let begins_metric = METRICS
         .iter()
         .any(|metric| metric.name.split('.').next() == Some(name));
-    let expected = if !threshold::is_free_name(name) || name.len() > NAME_LEN_MAX {
+    let expected = if !names::is_free_name(name) || name.len() > NAME_LEN_MAX {
         "expected a lower-case letter, then up to 39 letters, digits or _, and no word like `and`"
     } else if begins_metric || phases.iter().any(|phase| phase.name == name) {
         "expected a name that no phase and no metric has, because thresholds use all three"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::checks::{Contact, MovedName, Overview, Pool, Region, Report, Router, Server, Unused};
+use admin_api::checks::{Contact, MovedName, Overview, Pool, Region, Report, Router, Unused};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -18,6 +18,7 @@ use servers::health::ServerState;
 use super::latency::Latencies;
 use super::page::routers;
 use super::peers::{self, ASKED_MAX, Other, Unanswered};
+use super::pool_servers::listed;
 use super::probe::{client_items, probe, round_trip};
 use super::recorder::Recorder;
 use super::typed::typed;
@@ -213,37 +214,6 @@ fn router(other: &Other, answer: Result<Value, Unanswered>, unanswered: Contact)
 fn is_in_reach(other: &Other, asker: &str) -> bool {
     let admin = other.record.addresses.admin;
     admin.is_some_and(|admin| !admin.ip().is_loopback() || peers::share_machine(&other.record.name, asker))
-}
-
-/// The servers of a pool and those that leave it, without figures. Each comes with the means to ask it.
-pub(super) fn listed(
-    view: &PoolView,
-    shared: &Shared,
-) -> Vec<(Server, Option<Arc<servers::server::Server>>)> {
-    let staying = super::pool(view, shared)
-        .servers
-        .into_iter()
-        .zip(&view.pool.servers)
-        .map(|(listed, used)| {
-            let server = Server {
-                name: listed.name,
-                address: listed.address,
-                zone: listed.zone,
-                more: listed.more,
-                ..Default::default()
-            };
-            (server, Some(Arc::clone(used)))
-        });
-    let leaving = change::leaving(shared, view).into_iter().map(|(old, used)| {
-        let server = Server {
-            name: old.name,
-            address: old.address,
-            leaves: true,
-            ..Default::default()
-        };
-        (server, used)
-    });
-    staying.chain(leaving).collect()
 }
 
 /// A pool as in `GET /topology` and the servers that leave it, with what each server answers now.

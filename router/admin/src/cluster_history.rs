@@ -23,8 +23,8 @@ use tracing::warn;
 
 use super::Admin;
 use super::change::describe_change;
-use super::checks::listed;
 use super::peers::{Other, ask_all, others};
+use super::pool_servers::listed;
 use super::probe::probe;
 use super::recorder::{Recorder, STEP_SECONDS, state_directory};
 use proxy::route::pool::checked::PoolView;

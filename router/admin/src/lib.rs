@@ -43,6 +43,7 @@ mod edit;
 pub mod journal;
 mod lost_router;
 pub mod member;
+mod pool_servers;
 mod request_logs;
 
 mod recorder;

@@ -105,9 +105,10 @@ fn the_package_replaces_a_clustered_member_of_an_earlier_release_only_after_a_co
     let install = |sample: &str| -> Output {
         let sample = root().join("tests/stored").join(sample).join("member.json");
         fs::copy(sample, path("var/lib/hearth/member.json")).expect("copied");
-        let mut script = Command::new("sh");
+        let mut script = Command::new("/bin/sh");
         script
             .arg(root().join("ops/package/preinstall"))
+            .env("PATH", "/usr/bin:/bin")
             .env("DPKG_ROOT", root_of_machine.path());
         script.output().expect("it runs")
     };

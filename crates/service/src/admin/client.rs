@@ -7,9 +7,9 @@ use cluster_link::{Port, Refusal};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::token::{Holder, Token};
 use crate::http::{Connection, Request};
 use crate::system_names::look_up_in_thread;
+use crate::token::{Holder, Token};
 
 /// The default timeout of a request.
 pub const PATIENCE: Duration = Duration::from_secs(10);

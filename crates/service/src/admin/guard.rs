@@ -13,7 +13,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::ticket;
-use super::token::Token;
+use crate::token::Token;
 
 /// Paths that are served to any machine and for any `Host` header. Scrapers and probes use DNS names, and these paths
 /// reveal no secrets.

@@ -8,8 +8,7 @@ mod guard;
 pub mod pages;
 mod server;
 pub mod ticket;
-mod token;
 
+pub use crate::token::{Holder, OWN_TOKEN, Token, TokenError, USUAL_TOKEN};
 pub use guard::{Access, Audience, Sees, private};
 pub use server::serve;
-pub use token::{Holder, OWN_TOKEN, Token, TokenError, USUAL_TOKEN};

@@ -9,7 +9,8 @@ use client::ReplyKind;
 
 use crate::drive::io_driver::{Failure, nanos};
 use crate::drive::lookaside::{EXAMPLES_MAX, earliest_expiry};
-use crate::measure::workloads::{Kind, Tally};
+use crate::measure::tally::Tally;
+use crate::measure::workloads::Kind;
 use crate::scenario::NamedWorkload;
 use crate::workload::arrival::Nanos;
 use crate::workload::keyspace::VALUE_LEN_MAX;

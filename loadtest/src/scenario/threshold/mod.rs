@@ -30,7 +30,6 @@ use crate::quantity;
 /// Deeper parentheses than this are refused, so that no text can exhaust the stack.
 const DEPTH_MAX: usize = 32;
 const COMPARISONS: [&str; 6] = ["<=", ">=", "==", "!=", "<", ">"];
-const WORDS: [&str; 8] = ["and", "never", "true", "false", "abs", "min", "max", "predicted"];
 
 /// A parse error in a threshold expression. `span` is a byte range in the expression's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,14 +63,6 @@ enum Written {
     Bare,
     /// With a unit or as a word, such as `90%` or `never`.
     Explicit,
-}
-
-/// Whether expressions can use this as the name of a phase or a workload.
-pub(super) fn is_free_name(name: &str) -> bool {
-    let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    name.chars().all(is_letter)
-        && name.starts_with(|c: char| c.is_ascii_lowercase())
-        && !WORDS.contains(&name)
 }
 
 impl Term {
