@@ -4,7 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use cluster_link::Accepted;
+use cluster_link::{Accepted, Rest, read_records};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -29,7 +29,7 @@ impl Wire {
     pub(super) fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
-            Self::Linked(linked) => linked.0.stream.get_ref().0.get_ref(),
+            Self::Linked(linked) => linked.0.stream.get_ref().0.tcp(),
         }
     }
 
@@ -40,7 +40,7 @@ impl Wire {
             return true;
         };
         let (socket, session) = linked.0.stream.get_ref();
-        socket.buffer().is_empty() && session.wants_read() && !session.wants_write()
+        !socket.has_input() && session.wants_read() && !session.wants_write()
     }
 }
 
@@ -123,20 +123,9 @@ impl AsyncRead for Wire {
         };
         linked.check()?;
         let start = into.filled().len();
-        // Each call returns at most one record.
-        loop {
-            let before = into.filled().len();
-            match Pin::new(&mut linked.0.stream).poll_read(task, into) {
-                Poll::Ready(Ok(())) if into.filled().len() > before && into.remaining() > 0 => {}
-                Poll::Pending if before == start => return Poll::Pending,
-                // Routers close without an alert. A request that was cut short is never executed.
-                Poll::Ready(Err(error))
-                    if before == start && error.kind() != io::ErrorKind::UnexpectedEof =>
-                {
-                    return Poll::Ready(Err(error));
-                }
-                _ => return Poll::Ready(Ok(())),
-            }
+        match read_records(&mut linked.0.stream, task, into)? {
+            Rest::Awaited if into.filled().len() == start => Poll::Pending,
+            Rest::Awaited | Rest::Unread => Poll::Ready(Ok(())),
         }
     }
 }

@@ -8,7 +8,6 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::server::{Acceptor, NoServerSessionStorage};
 use rustls::{AlertDescription, ClientConfig, Error, ServerConfig};
-use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
@@ -16,6 +15,7 @@ use crate::binding::{self, Side};
 use crate::key::Key;
 use crate::keyring::{Admission, Keyring, Refusal};
 use crate::raw_keys;
+use crate::wire::Wire;
 
 /// A release that changes what members say to each other raises the number.
 const PROTOCOL: &str = "hearth/1";
@@ -23,15 +23,6 @@ const PROTOCOL: &str = "hearth/1";
 const LINE_END: &[u8] = b"\r\n\r\n";
 /// The type of a TLS record with a handshake. No request of memcached or HTTP begins with this byte.
 const HANDSHAKE_RECORD: u8 = 0x16;
-const READ_BYTES: usize = 64 << 10;
-
-/// The socket beneath rustls, which would read it 4 KiB at a time.
-pub type Wire = BufReader<TcpStream>;
-
-#[must_use]
-pub fn buffered(socket: TcpStream) -> Wire {
-    BufReader::with_capacity(READ_BYTES, socket)
-}
 
 /// What a connection is for. Both ends must agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +122,7 @@ async fn open(
     // A resumed session would not show a key.
     config.resumption = Resumption::disabled();
     let connector = TlsConnector::from(Arc::new(config));
-    let mut stream = connector.connect(name, buffered(socket)).await?;
+    let mut stream = connector.connect(name, Wire::new(socket)).await?;
     let (_, session) = stream.get_ref();
     let chosen = (keys.iter()).find(|key| session.alpn_protocol() == Some(&port.protocol(peer, key)));
     let key = chosen.ok_or_else(|| io::Error::other(Refusal::NoLink))?;
@@ -163,7 +154,7 @@ pub async fn accept(
     let own = socket.local_addr()?;
     let peer = socket.peer_addr()?;
     socket.set_nodelay(true)?;
-    let start = LazyConfigAcceptor::new(Acceptor::default(), buffered(socket)).await?;
+    let start = LazyConfigAcceptor::new(Acceptor::default(), Wire::new(socket)).await?;
     let keys = keyring.keys();
     let offered = Vec::from_iter(
         start

@@ -13,6 +13,7 @@
 //! prove the key in one more round trip.
 
 mod key;
+mod wire;
 
 mod binding;
 mod keyring;
@@ -23,7 +24,8 @@ mod handshake;
 #[cfg(test)]
 mod tests;
 
-pub use handshake::{Accepted, Certified, Port, Wire, accept, begins_handshake, buffered, connect};
+pub use handshake::{Accepted, Certified, Port, accept, begins_handshake, connect};
 pub use key::{Key, new_token};
 pub use keyring::{Admission, Keyring, Refusal};
 pub use raw_keys::ring_provider;
+pub use wire::{Rest, Wire, read_records};

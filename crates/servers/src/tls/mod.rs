@@ -17,7 +17,7 @@ use cluster_link::{Certified, Port, Wire};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use service::admin::Token;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tracing::{error, info, warn};
@@ -31,6 +31,7 @@ pub enum ReloadMode {
     Always,
 }
 
+pub use cluster_link::Rest;
 pub use files::{ClientFiles, ServerFiles};
 use files::{SessionConfigs, UpstreamTls, texts};
 pub use session::Session;
@@ -307,7 +308,7 @@ impl Tls {
     ) -> io::Result<TlsStream<Wire>> {
         let handshake = async {
             let Certified { config, name } = self.certified(how, host)?;
-            let stream = TlsConnector::from(config).connect(name, cluster_link::buffered(socket));
+            let stream = TlsConnector::from(config).connect(name, Wire::new(socket));
             stream.await.map(TlsStream::Client)
         };
         self.count(host, handshake.await)
@@ -349,8 +350,7 @@ impl Tls {
 
     /// Starts a TLS session with a newly accepted client. The handshake runs during the first reads.
     pub fn accept(&self, stream: TcpStream) -> Option<Session> {
-        // There may be thousands of clients, so their reads bypass the buffer. It cannot be empty.
-        let accept = (self.0.made.load().acceptor.as_ref()?).accept(BufReader::with_capacity(1, stream));
+        let accept = (self.0.made.load().acceptor.as_ref()?).accept(Wire::unbuffered(stream));
         Some(Session::accepting(accept, Arc::clone(&self.0.handshakes)))
     }
 }

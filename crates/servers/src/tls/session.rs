@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use cluster_link::Wire;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use cluster_link::{Rest, Wire, read_records};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsStream};
 
@@ -67,22 +67,20 @@ impl Session {
         }
     }
 
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    /// Reads all that has arrived and fits `into`.
+    pub fn read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> io::Result<Rest> {
         if self.unflushed {
             // Reads and writes share a waker, so this read may have been woken for a blocked write. Flush
             // now, and ignore a failure, because there may still be data to read.
             let _failed = self.flush(cx);
         }
-        let stream = std::task::ready!(self.stream(cx))?;
-        match std::task::ready!(Pin::new(stream).poll_read(cx, into)) {
-            // memcached clients and servers close without a TLS `close_notify`, so treat this as a normal
-            // EOF.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
-            read => Poll::Ready(read),
+        match self.stream(cx)? {
+            Poll::Ready(stream) => read_records(stream, cx, into),
+            Poll::Pending => Ok(Rest::Awaited),
         }
     }
 
-    /// Like `poll_read`, but appends to `buffer` within its spare capacity.
+    /// Appends one record to `buffer` within its spare capacity.
     pub fn poll_read_buf(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         if self.unflushed {
             let _failed = self.flush(cx);
@@ -119,7 +117,7 @@ impl Session {
 
     pub fn tcp(&self) -> Option<&TcpStream> {
         match &self.state {
-            State::Open(stream) => Some(stream.get_ref().0.get_ref()),
+            State::Open(stream) => Some(stream.get_ref().0.tcp()),
             State::Accepting(..) | State::Failed => None,
         }
     }

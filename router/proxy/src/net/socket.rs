@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use rustix::net::{RecvFlags, SendFlags};
 use servers::stream::Stream;
-use servers::tls::Session;
+use servers::tls::{Rest, Session};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -108,7 +108,16 @@ impl Socket {
         let tried = match self {
             Self::Tcp(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
             Self::Unix(stream) => stream.try_io(Interest::READABLE, || received.take(&*stream, buffer)),
-            Self::Tls(session) => return Self::read_polled(buffer, |into| session.poll_read(cx, into)),
+            Self::Tls(session) => {
+                let mut into = ReadBuf::new(buffer);
+                let rest = session.read(cx, &mut into)?;
+                return Ok(match (into.filled().len(), rest) {
+                    (0, Rest::Awaited) => Read::Pending,
+                    (0, Rest::Unread) => Read::Eof,
+                    (length, Rest::Awaited) => Read::Drained(length),
+                    (length, Rest::Unread) => Read::Full(length),
+                });
+            }
             Self::Local(Link(link)) => {
                 let room = buffer.len();
                 return match Self::read_polled(buffer, |into| Pin::new(link).poll_read(cx, into))? {
@@ -140,7 +149,7 @@ impl Socket {
         let mut into = ReadBuf::new(buffer);
         match poll(&mut into) {
             Poll::Pending => Ok(Read::Pending),
-            // The TLS session may have buffered more data, so the caller must read again.
+            // No waker is registered, so the caller must read again.
             Poll::Ready(result) => result.map(|()| match into.filled().len() {
                 0 => Read::Eof,
                 length => Read::Full(length),
