@@ -15,7 +15,7 @@ use super::delete::{self, Delete};
 use super::put::{self, Put};
 use super::{Context, Found, Outcome, Status, get};
 use crate::staged_command::StagedCommand;
-use crate::store::{Adoption, Change, Item, Patch, Read, Ticket, Unstaged};
+use crate::store::{Adoption, Change, Item, Needs, Patch, Read, Ticket, Unstaged};
 
 /// A command that can be staged.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +31,7 @@ pub(crate) enum Write<'a> {
         exptime: Exptime,
         is_get: bool,
         returns_cas: bool,
+        needs: Needs,
     },
 }
 
@@ -110,7 +111,12 @@ fn stage(
                 exptime: request.exptime,
                 len: request.data.len(),
             };
-            let terms = (ticket(command, request.returns_cas), request.extends());
+            let needs = if request.extends() {
+                Needs::Value
+            } else {
+                Needs::Nothing
+            };
+            let terms = (ticket(command, request.returns_cas), needs);
             store.stage(store.lookup(request.key), cx.at, terms, |item| {
                 let (change, status) = put::decide(&request, expires, item.as_ref());
                 let found = item.as_ref().map(Found::of);
@@ -132,7 +138,7 @@ fn stage(
                 verb: request.verb,
                 touches: request.touch.is_some(),
             };
-            let terms = (ticket(command, request.returns_cas), true);
+            let terms = (ticket(command, request.returns_cas), Needs::Value);
             let mut text = [b' '; DIGITS_MAX];
             let room = &mut text;
             let staged = store.stage(store.lookup(request.key), cx.at, terms, |item| {
@@ -148,7 +154,7 @@ fn stage(
             })
         }
         Write::Delete { key, name } => {
-            let terms = (ticket(StagedCommand::Delete { name }, false), false);
+            let terms = (ticket(StagedCommand::Delete { name }, false), Needs::Nothing);
             store.stage(store.lookup(key), cx.at, terms, |item| {
                 (
                     Change::Delete,
@@ -161,10 +167,11 @@ fn stage(
             exptime,
             is_get,
             returns_cas,
+            needs,
         } => {
             let terms = (
                 ticket(StagedCommand::Touch { exptime, is_get }, returns_cas),
-                true,
+                needs,
             );
             let patch = Patch {
                 expires: Some(cx.expires(exptime)),

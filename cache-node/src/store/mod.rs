@@ -9,6 +9,7 @@ mod geometry;
 mod image;
 mod loan;
 mod shard;
+mod stage_budget;
 mod stages;
 mod upload;
 mod waits;
@@ -35,7 +36,9 @@ use drafts::{Concatenation, Draft, Pin};
 use geometry::Geometry;
 pub(crate) use image::{Head, in_parallel};
 pub(crate) use loan::{Excerpts, Loan};
-pub(crate) use shard::{Adoption, RestoredShard, ShardReader, Sight, Tables, Ticket, Unstaged, was_read};
+pub(crate) use shard::{
+    Adoption, Needs, RestoredShard, ShardReader, Sight, Tables, Ticket, Unstaged, was_read,
+};
 pub use shard::{EvictionListener, Item, Value, Visit};
 use shard::{FoundItem, Handle, IndexHit, ItemValue, LookupOutcome, Shard, Source, Tier};
 pub(crate) use upload::Upload;
@@ -160,8 +163,10 @@ impl Store {
         mut shards: Box<[Padded]>,
     ) -> Self {
         let waits = Arc::default();
+        let stage_budget = Arc::new(stage_budget::StageBudget::of_shards(shards.len()));
         for shard in &mut shards {
             shard.0.get_mut().report_waits_to(&waits);
+            shard.0.get_mut().share_stage_budget(&stage_budget);
         }
         Self {
             shards,

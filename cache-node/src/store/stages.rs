@@ -6,7 +6,7 @@ use protocol::stage::LEASE_TTL;
 
 use super::Store;
 use super::api::{Change, Lookup, Read, Seconds, Updated};
-use super::shard::{Adoption, Committed, Item, Sight, Ticket, Unstaged};
+use super::shard::{Adoption, Committed, Item, Needs, Sight, Ticket, Unstaged};
 
 impl Store {
     /// Takes the lease with this name for the stage `id`, unless a router has it in any way.
@@ -21,17 +21,16 @@ impl Store {
         self.shard(name.hash).lock().release_lease(name, id);
     }
 
-    /// Keeps the change that `decide` returns as the key's stage, which hides the item. If the change `needs_item`, `decide`
-    /// gets its value in one slice.
+    /// Keeps the change that `decide` returns as the key's stage, which hides the item.
     pub(crate) fn stage<'c, R>(
         &self,
         key: Lookup<'_>,
         now: Seconds,
-        (ticket, needs_item): (Ticket, bool),
+        terms: (Ticket, Needs),
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, Unstaged> {
         let mut shard = self.shard(key.hash).lock();
-        shard.stage(key, now, (ticket, needs_item), decide)
+        shard.stage(key, now, terms, decide)
     }
 
     /// Applies the key's stage if it has this id. If there is no memory for its item, the key has none afterwards.

@@ -116,14 +116,43 @@ fn gets_beside_a_loop_of_increments_neither_miss_nor_go_back() {
     assert!(counts.is_sorted(), "{counts:?}");
 }
 
-/// Leaves a `set` staged at both servers, as a router does that dies after its reply.
+#[test]
+fn gets_beside_a_loop_of_touches_of_a_large_item_never_miss() {
+    let site = Site::warm(&[1, 2, 3]);
+    let mut writer = site.client(1);
+    let mut reader = site.client(2);
+    let value = "v".repeat(200_000);
+    writer.set("large", &value);
+    let (values, _) = once_staged(&site, || {
+        let is_read = AtomicBool::new(false);
+        thread::scope(|threads| {
+            threads.spawn(
+                || {
+                    while writer.ask("touch large 1000") == "TOUCHED" && !is_read.load(Relaxed) {}
+                },
+            );
+            let values = Vec::from_iter((0..50).map(|_| reader.try_get("large")));
+            is_read.store(true, Relaxed);
+            values
+        })
+    });
+    for reply in values {
+        assert!(reply.expect("a reply").expect("no error").expect("a hit") == value.as_bytes());
+    }
+}
+
 fn abandon_set(site: &Site, key: &str, value: &str) {
+    abandon(site, key, &format!("set {key} 0 0 {}\r\n{value}", value.len()));
+}
+
+/// Leaves a command staged at both servers, as a router does that dies after its reply.
+fn abandon(site: &Site, key: &str, command: &str) {
     let id = u64::MAX;
-    let step = format!("prepare {id} 0\r\nset {key} 0 0 {}\r\n{value}\r\n", value.len());
+    let step = format!("prepare {id} 0\r\n{command}\r\n");
     let request = format!("ms hearth.turn.{key} {} ME T-1 F1213355091\r\n{step}", step.len());
     for number in site.running.keys() {
         let answer = Client::connect(site.linked(*number)).ask(&request);
-        assert!(answer.starts_with("VA 8 Os"), "{answer}");
+        assert!(answer.starts_with("VA ") && answer.contains(" Os"), "{answer}");
     }
 }
 
@@ -131,11 +160,16 @@ fn abandon_set(site: &Site, key: &str, value: &str) {
 fn an_abandoned_write_is_finished_by_a_get_by_a_write_and_without_a_request() {
     let site = Site::warm(&[1, 2]);
     let mut client = site.client(2);
+    let large = "v".repeat(900_000);
+    client.set("touched", &large);
+    // The leader path has no step after its reply, so no stage of that set is left.
+    abandon(&site, "touched", "touch touched 1000");
     abandon_set(&site, "read", "20");
     abandon_set(&site, "written", "30");
     abandon_set(&site, "unused", "40");
     assert_eq!(client.get("read").as_deref(), Some(&b"20"[..]));
     assert_eq!(client.ask("incr written 1"), "31");
+    assert!(client.get("touched").as_deref() == Some(large.as_bytes()));
     for number in [1, 2] {
         let mut server = Client::connect(site.server(number));
         eventually(TIMEOUT, "the stages are recovered", || {

@@ -211,12 +211,15 @@ fn a_prepare_that_stages_nothing_takes_nothing() {
         VALUE_MAX_BYTES + 1,
         "v".repeat(VALUE_MAX_BYTES + 1)
     );
+    let expiring = long.replacen("0 0", "0 5", 1);
     for (before, command, expected) in [
         (OLD, "add k 0 0 1~x~", "Refused"),
         ("ms k 0 F1213355080 T5~~", NEW, "Busy"),
         ("set k 0 0 1~x~", "incr k 1~", "Declined"),
         ("set k 0 0 1~1~md k I~", "incr k 1~", "Declined"),
-        (&long, "touch k 60~", "Declined"),
+        (&long, "gat 60 k~", "Declined"),
+        (&long, "mg k v T60~", "Declined"),
+        (&expiring, "touch k 60~", "Declined"),
         ("", &long, "Declined"),
         (OLD, "md k I~", "Declined"),
         (OLD, "ms k 1 E5~x~", "Declined"),
@@ -430,6 +433,45 @@ fn stages_have_a_memory_limit_and_outlast_evictions() {
     assert!((1..4 << 20).contains(&staged_bytes), "{staged_bytes}");
     talk.commit(FIRST);
     assert_eq!(talk.say("mg k v~"), "VA 3~new~");
+}
+
+#[test]
+fn all_shards_share_the_memory_for_stages_and_get_it_back() {
+    let mut talk = Talk::new();
+    let value = "v".repeat(60_000);
+    for _flushes in 0..3 {
+        for number in 0..30 {
+            let command = format!("set other:{number} 0 0 {}\r\n{value}\r\n", value.len());
+            let command = command.as_bytes();
+            let mut wire = BytesMut::new();
+            Step::Prepare { id: FIRST, command }.encode(&mut wire, format!("lease:{number}").as_bytes());
+            assert_ne!(Answer::decode(&talk.send(&wire).0), Answer::Declined, "{number}");
+        }
+        assert_eq!(talk.stages(), 30);
+        talk.say("flush_all~");
+        talk.node.advance_clock(3);
+    }
+}
+
+#[test]
+fn a_touch_of_a_large_item_is_staged_and_can_be_read_past_and_recovered() {
+    let value = "v".repeat(900_000);
+    let hit = format!("VALUE k 0 {}\r\n{value}\r\nEND\r\n", value.len());
+    let mut talk = Talk::new();
+    talk.say(&format!("set k 0 0 {}~{value}~", value.len()));
+    assert_eq!(talk.prepare(FIRST, "touch k 60~"), "TOUCHED~");
+    talk.commit(FIRST);
+    assert_eq!(talk.say("mg k s t~"), "HD s900000 t60~");
+    assert!(Answer::decode(&talk.read(None)) == Answer::Visible(hit.as_bytes()));
+    assert_eq!(talk.prepare(SECOND, "mg k s T90~"), "HD s900000~");
+    assert!(Answer::decode(&talk.read(Some(FIRST))) == Answer::Beneath(hit.as_bytes()));
+    talk.node.advance_clock(2);
+    let lease = talk.take_lease().unwrap();
+    let answer = talk.adopt(id_of(3), lease);
+    let Answer::Adopted { item: Some(item), .. } = Answer::decode(&answer) else {
+        panic!("{}", answer.escape_ascii());
+    };
+    assert!(item.ttl == Some(88) && item.data == value.as_bytes());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use protocol::encode::response as reply;
 use protocol::meta::{self as asked, KeyScratch};
 use protocol::stage::{Answer, StagedItem, Step};
 use protocol::{CLAIM_FLAGS, Request};
+use smallvec::SmallVec;
 
 use super::classic::{arith_of, put_of, status_line};
 use super::{meta, retrieve};
@@ -12,7 +13,7 @@ use crate::execute::stage::{self, KeyLease, Staged, Write};
 use crate::execute::{Context, Put, Status};
 use crate::session::observe::{Action, report};
 use crate::staged_command::StagedCommand;
-use crate::store::{Adoption, Item, Read, Sight, Unstaged};
+use crate::store::{Adoption, Item, Needs, Read, Sight, Unstaged};
 
 /// Executes the step that `request` carries.
 pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut BytesMut) {
@@ -20,11 +21,14 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
     let lease = |id| KeyLease { name, id };
     match Step::decode(request.data) {
         Some(Step::Prepare { id, command }) => {
-            let mut reply = BytesMut::new();
+            // The answer begins with the length of the reply, so that is written first, and moved.
+            let start = out.len();
             let staged = match protocol::request(command) {
-                Some(command) => prepare(cx, lease(id), &command, &mut reply),
+                Some(command) => prepare(cx, lease(id), &command, out),
                 None => Err(Unstaged::Declined),
             };
+            let reply = SmallVec::<[u8; 64]>::from_slice(&out[start..]);
+            out.truncate(start);
             let answer = match staged {
                 Ok(staged) => Answer::Staged {
                     had_item: staged.outcome.found.is_some(),
@@ -103,18 +107,25 @@ fn write_of<'a>(command: &'a Request<'_>, scratch: &'a mut KeyScratch) -> Option
             exptime: touch.exptime,
             is_get: false,
             returns_cas: false,
+            needs: Needs::Item,
         },
         Request::Get(get) if get.keys.len() == 1 => Write::Touch {
             key: get.keys.first().as_bytes(),
             exptime: get.touch?,
             is_get: true,
             returns_cas: get.with_cas,
+            needs: Needs::Value,
         },
         Request::MetaGet(get) if is_plain_get(get) && !get.flags.has(b'u') => Write::Touch {
             key: get.key.decode(scratch).as_bytes(),
             exptime: get.touch?,
             is_get: true,
             returns_cas: returns_cas(get),
+            needs: if get.flags.has(b'v') {
+                Needs::Value
+            } else {
+                Needs::Item
+            },
         },
         _ => return None,
     };
@@ -135,7 +146,7 @@ fn returns_cas(get: &asked::Get<'_>) -> bool {
     get.flags.has(b'c') || get.cas_compare.is_some()
 }
 
-/// Writes the reply of a get that has found `item`, whose value is in one slice. Other commands write nothing.
+/// Writes the reply of a get that has found `item`, whose value is in one slice if the get returns it. Other commands write nothing.
 fn write_hit(cx: &Context<'_>, command: &Request<'_>, item: &Item<'_>, out: &mut BytesMut) {
     match command {
         Request::Get(get) => {

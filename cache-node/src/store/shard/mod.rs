@@ -52,7 +52,7 @@ pub(super) use self::item::Handle;
 pub(super) use self::loans::LentValue;
 pub(super) use self::pieces::PARTS_MAX;
 pub(super) use self::put::Drafted;
-pub(crate) use self::stages::{Adoption, Committed, Sight, Ticket, Unstaged};
+pub(crate) use self::stages::{Adoption, Committed, Needs, Sight, Ticket, Unstaged};
 pub(super) use self::tier::Tier;
 pub(crate) use self::tier::was_read;
 pub use self::view::{EvictionListener, Item, Value, Visit};

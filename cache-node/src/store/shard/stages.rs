@@ -6,22 +6,28 @@
 //! The lease of a stage shows as a placeholder too, so that writes on the leader path wait for it. It expires, but outlasts
 //! evictions and flushes, because its router would not notice such an end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use eviction::Queue;
 use protocol::stage::{LEASE_MIN, VALUE_MAX_BYTES};
+use smallvec::SmallVec;
 
 use super::{Item, ItemValue, Shard, Source, Value, item};
 use crate::staged_command::StagedCommand;
 use crate::store::api::{
     CasPatch, Change, Lookup, NewItem, NewValue, Patch, Read, Seconds, StoreError, Updated,
 };
+use crate::store::stage_budget::StageBudget;
 
-/// The memory of a shard's stages. It holds three of the largest, or a thousand of a usual size.
-const BYTES_MAX: usize = 256 << 10;
+/// The largest item that a step reads, or touches without its value. It is the default of `-I`.
+const ITEM_MAX_BYTES: usize = 1 << 20;
 /// The most leases of a shard. Each belongs to a stage, or is left by a dead router until it expires.
 const LEASES_MAX: usize = 4096;
+/// A shard's tables keep room for this many stages and leases when they are idle.
+const ENTRIES_KEPT: usize = 256;
 /// How many adopted ids a shard remembers. Their writers ask within seconds, if at all.
 const ADOPTED_MAX: usize = 1024;
 /// The TTL that a staged key shows. Routers hide an empty item with a short one from `me`.
@@ -38,6 +44,17 @@ pub(crate) struct Ticket {
     pub(crate) command: StagedCommand,
     /// Whether the reply has the cas unique of the result.
     pub(crate) returns_cas: bool,
+}
+
+/// What a command needs of the item that it finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    /// It replaces or deletes the item.
+    Nothing,
+    /// It keeps the item, and does not read its value.
+    Item,
+    /// It gets the value in one slice.
+    Value,
 }
 
 /// Why a write was not staged.
@@ -72,7 +89,7 @@ enum Effect {
 
 #[derive(Debug)]
 struct Stage {
-    key: Box<[u8]>,
+    key: SmallVec<[u8; 48]>,
     ticket: Ticket,
     prepared_at: Seconds,
     had_item: bool,
@@ -127,15 +144,35 @@ pub(crate) enum Sight<'a> {
     Unusual,
 }
 
+/// A table by the store's hash of a key, which is already seeded.
+type ByHash<V> = HashMap<u64, V, BuildHasherDefault<Spread>>;
+
+/// Spreads a hash again, because all of a shard's have some bits in common.
+#[derive(Default)]
+struct Spread(u64);
+
+impl Hasher for Spread {
+    fn write(&mut self, _bytes: &[u8]) {
+        unreachable!("the keys are numbers");
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Stages {
-    /// By the hash of the key.
-    table: BTreeMap<u64, Stage>,
-    bytes: usize,
+    table: ByHash<Stage>,
+    budget: Arc<StageBudget>,
     /// The first ids of the latest adopted stages.
     adopted: VecDeque<u64>,
     /// By the hash of their name.
-    leases: BTreeMap<u64, Lease>,
+    leases: ByHash<Lease>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -155,14 +192,14 @@ impl Stages {
     }
 
     fn insert(&mut self, hash: u64, stage: Stage) {
-        self.bytes += stage.bytes();
+        self.budget.take(stage.bytes());
         self.table.insert(hash, stage);
     }
 
     fn remove(&mut self, key: Lookup<'_>) -> Option<Stage> {
         self.of(key)?;
         let stage = self.table.remove(&key.hash)?;
-        self.bytes -= stage.bytes();
+        self.budget.give_back(stage.bytes());
         Some(stage)
     }
 
@@ -176,8 +213,9 @@ impl Stages {
 
     /// Drops the stages of the keys that `is_meant` selects.
     pub(super) fn drop_where(&mut self, is_meant: impl Fn(&[u8]) -> bool) {
-        self.table.retain(|_, stage| !is_meant(&stage.key));
-        self.bytes = self.table.values().map(Stage::bytes).sum();
+        for (_, stage) in self.table.extract_if(|_, stage| is_meant(&stage.key)) {
+            self.budget.give_back(stage.bytes());
+        }
     }
 
     fn drop_expired_leases(&mut self, now: Seconds) {
@@ -229,9 +267,9 @@ fn is_placeholder(item: &Item<'_>) -> bool {
     item.flags == protocol::CLAIM_FLAGS && item.value.is_empty()
 }
 
-/// Whether a result that builds on this item fits into a stage. Recovery could not store the marks of a stale one.
-fn is_usual(item: &Item<'_>) -> bool {
-    item.value.len() <= VALUE_MAX_BYTES && !item.stale && !item.win_sent
+/// Whether a step may use this item. Recovery could not store the marks of a stale one.
+fn is_usual(item: &Item<'_>, bytes_max: usize) -> bool {
+    item.value.len() <= bytes_max && !item.stale && !item.win_sent
 }
 
 fn value_of(item: &Item<'_>) -> Vec<u8> {
@@ -278,6 +316,10 @@ fn touched(item: &Item<'_>, expires: Option<Seconds>) -> Outcome {
 }
 
 impl Shard {
+    pub(in crate::store) fn share_stage_budget(&mut self, budget: &Arc<StageBudget>) {
+        self.stages.budget = Arc::clone(budget);
+    }
+
     /// The placeholder that stands for the stage or the lease with this key, if there is one.
     #[inline(always)]
     pub(in crate::store) fn shown_stage(&mut self, key: Lookup<'_>, now: u32) -> Option<Item<'static>> {
@@ -363,7 +405,7 @@ impl Shard {
         &mut self,
         key: Lookup<'_>,
         now: Seconds,
-        (ticket, needs_item): (Ticket, bool),
+        (ticket, needs): (Ticket, Needs),
         decide: impl FnOnce(Option<Item<'_>>) -> (Change<'c>, R),
     ) -> Result<Updated<R>, Unstaged> {
         let found = self.find_alive(key, now.0, false);
@@ -379,9 +421,13 @@ impl Shard {
         let mut room = Vec::new();
         let item = match found.as_ref().map(|found| self.view(found, now.0)) {
             Some(item) if is_placeholder(&item) => return Err(Unstaged::Busy),
-            Some(item) if needs_item && !is_usual(&item) => return Err(Unstaged::Declined),
-            Some(item) if needs_item => Some(in_one_piece(item, &mut room)),
-            item => item,
+            Some(item) => match needs {
+                Needs::Nothing => Some(item),
+                Needs::Item if is_usual(&item, ITEM_MAX_BYTES) => Some(item),
+                Needs::Value if is_usual(&item, VALUE_MAX_BYTES) => Some(in_one_piece(item, &mut room)),
+                Needs::Item | Needs::Value => return Err(Unstaged::Declined),
+            },
+            None => None,
         };
         if item.is_none() && !ticket.command.is_plain_set() && self.is_on_flash(key) {
             return Err(Unstaged::Declined);
@@ -397,6 +443,9 @@ impl Shard {
             }) => {
                 let soon = Seconds(now.0.saturating_add(EXPIRES_SOON_SECONDS));
                 let expiring = item.filter(|item| item.expires.is_some_and(|at| at <= soon));
+                if expiring.is_some_and(|item| !is_usual(&item, VALUE_MAX_BYTES)) {
+                    return Err(Unstaged::Declined);
+                }
                 Effect::Touch(expires, expiring.map(|item| touched(&item, expires)))
             }
             Change::Put(new) => Effect::Put(outcome_of(&new, item.as_ref())),
@@ -424,7 +473,7 @@ impl Shard {
             is_adopted: false,
             effect,
         };
-        if self.stages.bytes + stage.bytes() > BYTES_MAX {
+        if !self.stages.budget.has_room(stage.bytes()) {
             return Err(Unstaged::Declined);
         }
         self.stages.insert(key.hash, stage);
@@ -550,7 +599,7 @@ impl Shard {
     ) -> R {
         let found = self.find_alive(key, now.0, false);
         let is_usual = match &found {
-            Some(found) => is_usual(&self.view(found, now.0)),
+            Some(found) => is_usual(&self.view(found, now.0), ITEM_MAX_BYTES),
             None => !self.is_on_flash(key),
         };
         let is_staged = match self.stages.of(key) {
@@ -582,6 +631,9 @@ impl Shard {
     pub(in crate::store) fn for_each_stage(&mut self, now: Seconds, mut visit: impl FnMut(&[u8], Duration)) {
         self.flush_if_due(now.0);
         self.stages.drop_expired_leases(now);
+        // The tables have the size of their busiest moment, which the budget does not count.
+        self.stages.table.shrink_to(ENTRIES_KEPT);
+        self.stages.leases.shrink_to(ENTRIES_KEPT);
         for stage in self.stages.table.values() {
             visit(&stage.key, stage.ticket.since);
         }
