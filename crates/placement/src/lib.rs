@@ -37,7 +37,7 @@ pub use hash::hash_stop::hashed_part;
 pub use hash::hashing::{Buckets, Hashing};
 pub use hash::key_hash::KeyHash;
 pub use hash::kind::{HashKind, UnknownHash};
-pub use hash::owners::Owners;
+pub use hash::owners::{Owners, PerReplica};
 pub use hash::php::PhpClient;
 pub use hash::placement::Placement;
 pub use hash::preference::Preference;

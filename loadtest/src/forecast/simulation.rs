@@ -110,7 +110,7 @@ impl<'a> Simulation<'a> {
             let key = format!("{:016x}", mix(place));
             match self.replicas {
                 1 => vec![placement.owner(key.as_bytes())],
-                _ => replicas.of(key.as_bytes(), None),
+                _ => replicas.of(key.as_bytes(), None).into_vec(),
             }
         });
         let owners = Vec::from_iter(owners);

@@ -175,7 +175,7 @@ fn a_multiget_asks_one_of_two_other_machines_and_both_get_their_share() {
         let values = client.try_get_all(&keys).expect("a reply").expect("no error");
         assert!(values.iter().all(Option::is_some));
         let after = servers.each_mut().map(|server| server.stat("get_hits"));
-        // About 67 keys are not local. Keep-alives read a few more.
+        // About 67 keys are not local.
         asked.push(BTreeSet::from_iter(
             (0..2).filter(|server| after[*server] - before[*server] > 20),
         ));

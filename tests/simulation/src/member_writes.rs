@@ -403,6 +403,40 @@ fn only_full_servers_get_keep_alives() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn multigets_read_each_key_once_unless_the_servers_are_full() {
+    const ROUNDS: usize = 50;
+    among_members(None, async |site| {
+        let hits = || -> usize {
+            let of_server = |server: &super::world::Server| {
+                let stats = server.process.borrow().ask("stats\r\n");
+                let mut lines = str::from_utf8(&stats).unwrap().lines();
+                let count = lines.find_map(|line| line.strip_prefix("STAT get_hits "));
+                count.unwrap().parse::<usize>().unwrap()
+            };
+            site.world.servers[..3].iter().map(of_server).sum()
+        };
+        ask_all(&site, 0, "set KEY 0 0 1~0~").await;
+        let multiget = format!(
+            "get{}~",
+            String::from_iter((0..KEYS).map(|key| of_key(" KEY", key)))
+        );
+        let mut talk = Talk::with(&site.world, 0).await;
+        for is_full in [false, true] {
+            site.world.stages.seem_full.set(is_full);
+            // The first reads of an item cause keep-alives of their own.
+            talk.ask(&multiget, 1).await;
+            sleep(5 * SECOND).await;
+            let before = hits();
+            talk.ask(&multiget.repeat(ROUNDS), ROUNDS).await;
+            sleep(20 * MS).await;
+            let more = hits() - before - ROUNDS * KEYS;
+            assert_eq!(more > ROUNDS / 2, is_full, "{more} further reads");
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn cas_works_at_any_member_with_32_bits_of_the_unique() {
     among_members(None, async |site| {
         ask_all(&site, 0, "set KEY 0 0 1~0~").await;

@@ -3,10 +3,14 @@
 //! Servers are ranked by rendezvous hashing. The next owner is the best server of the zones that have the fewest
 //! copies so far. So copies lie in different zones, and each zone shards its keys by itself.
 
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::rendezvous::Contender;
 use crate::server::Server;
+
+/// One entry for each replica of a key. A usual number of them needs no allocation.
+pub type PerReplica<T> = SmallVec<[T; 4]>;
 
 /// The owners of each key in a pool with several replicas.
 ///
@@ -55,11 +59,13 @@ impl Owners {
 
     /// The owners of a key, as positions in the list of servers. `part` is the hashed part of the key. The first
     /// owner is `leader`, if another hash has chosen one.
-    pub fn of(&self, part: &[u8], leader: Option<usize>) -> Vec<usize> {
+    pub fn of(&self, part: &[u8], leader: Option<usize>) -> PerReplica<usize> {
         let key = xxh3_64(part);
         let places = (0..self.zones.len()).filter(|place| self.zones[*place].is_some());
-        let mut ranked: Vec<usize> = Vec::with_capacity(self.replicas);
-        ranked.extend(leader);
+        let mut ranked: PerReplica<usize> = PerReplica::new();
+        if let Some(leader) = leader {
+            ranked.push(leader);
+        }
         while ranked.len() < self.replicas {
             let taken = |place: usize| {
                 let same = |owner: &&usize| self.zones[**owner] == self.zones[place];
@@ -133,7 +139,7 @@ impl Owners {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::Owners;
+    use super::{Owners, PerReplica};
     use crate::{HashKind, Placement, Preference, Server, Topology, Weight};
 
     /// A pool such as `a1 a2 b1`. The letter is the zone, and `x` means no zone.
@@ -173,8 +179,8 @@ mod tests {
             let mut ranks: Vec<(u64, usize)> = preference.draws(&key).zip(0..).collect();
             ranks.sort_unstable_by(|one, other| other.cmp(one));
             let order: Vec<usize> = ranks.into_iter().map(|(_, place)| place).collect();
-            assert_eq!(owners("x1 x2 x3 x4", 9).of(&key, None), order);
-            assert_eq!(owners("x1 x2 x3 x4", 2).of(&key, None), order[..2]);
+            assert_eq!(owners("x1 x2 x3 x4", 9).of(&key, None)[..], order);
+            assert_eq!(owners("x1 x2 x3 x4", 2).of(&key, None)[..], order[..2]);
         }
     }
 
@@ -212,10 +218,11 @@ mod tests {
             let count = names.split(' ').count();
             for replicas in 1..=count {
                 let owners = owners(names, replicas);
-                let lists: BTreeSet<Vec<usize>> = keys().map(|key| owners.of(&key, None)).collect();
+                let lists: BTreeSet<_> = keys().map(|key| owners.of(&key, None)).collect();
                 for good in 0..1_usize << count {
                     let counts = |place: usize| good >> place & 1 == 1;
-                    let of_key = |list: &Vec<usize>| list.iter().filter(|place| counts(**place)).count();
+                    let of_key =
+                        |list: &PerReplica<usize>| list.iter().filter(|place| counts(**place)).count();
                     let worst = lists.iter().map(of_key).min();
                     assert_eq!(
                         Some(owners.copies_on(counts)),

@@ -78,7 +78,7 @@ impl Moves {
             (Need::NewKeys, places) => !places.iter().any(|old| had.contains(old)),
             (Need::AllKeys, _) => true,
         });
-        owners
+        owners.into_vec()
     }
 
     /// A set with all keys that have targets.

@@ -106,7 +106,13 @@ pub fn lasting_names(prefix: &str) -> Vec<String> {
 
 /// The name of the item that a router stores while it writes `key`. All routers must agree on it.
 pub fn lease_of(key: &[u8]) -> String {
-    format!("{}{:016x}", LEASE, placement::spooky64(key))
+    // Each replicated write needs it, and `format!` would allocate it twice.
+    let hash = placement::spooky64(key);
+    let digit = |place: u32| char::from(b"0123456789abcdef"[(hash >> (4 * place) & 15) as usize]);
+    let mut name = String::with_capacity(LEASE.len() + 16);
+    name.push_str(LEASE);
+    name.extend((0..16).rev().map(digit));
+    name
 }
 
 #[inline]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use placement::selection::{self, Selection};
-use placement::{HashKind, Owners, PlacementError, Topology, Weight};
+use placement::{HashKind, Owners, PerReplica, PlacementError, Topology, Weight};
 use serde::{Deserialize, Serialize};
 use servers::server::{Address, Server};
 
@@ -275,10 +275,10 @@ impl KeyRing {
     }
 
     /// Returns the indexes of all servers that hold a copy of the key, starting with its first owner.
-    pub fn owners(&self, key: &[u8], hashed: &[u8]) -> Vec<usize> {
+    pub fn owners(&self, key: &[u8], hashed: &[u8]) -> PerReplica<usize> {
         let hashed = self.cut(hashed);
         match &self.owners {
-            None => vec![self.placing.owner(hashed)],
+            None => PerReplica::from_elem(self.placing.owner(hashed), 1),
             Some(owners) if self.is_replicated() => owners.of(key, None),
             Some(owners) => owners.of(self.placing.part(hashed), Some(self.placing.owner(hashed))),
         }

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use invalidation::{Ledger, MARKER_SUFFIX};
+use placement::PerReplica;
 use placement::transition::Phase;
 use servers::server::Address;
 
@@ -66,7 +67,7 @@ const fn mix(mut number: u64) -> u64 {
 /// The servers of one key.
 pub(super) struct Team<'m> {
     /// The servers that get its value, the leader first.
-    pub holders: Vec<&'m Replica>,
+    pub holders: PerReplica<&'m Replica>,
     /// The servers that other routers may read, although this one does not.
     pub cleared: Vec<&'m Replica>,
 }
@@ -128,12 +129,12 @@ impl Owners {
     /// The servers of a key, in an order that depends only on the lists.
     pub(super) fn in_order(&self, key: &[u8], hashed: &[u8]) -> Team<'_> {
         let leading = self.leading.owners(key, hashed);
-        let mut holders: Vec<&Replica> = leading.map(|place| &self.servers[place]).collect();
+        let mut holders: PerReplica<&Replica> = leading.map(|place| &self.servers[place]).collect();
         let others = self.other.iter().flat_map(|other| other.owners(key, hashed));
         let others = others.filter(|place| holders.iter().all(|holder| holder.place != *place));
         let mut cleared: Vec<&Replica> = others.map(|place| &self.servers[place]).collect();
         if self.phase == Phase::Pull {
-            holders.append(&mut cleared);
+            holders.extend(std::mem::take(&mut cleared));
         }
         if host::without(host::Rule::ChangesClearOtherOwners) {
             cleared.clear();

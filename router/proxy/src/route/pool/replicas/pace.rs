@@ -62,7 +62,11 @@ impl Pace {
         match usual.filter(|usual| took > usual * FACTOR + EXCESS_MICROS) {
             Some(usual) if may_report => {
                 self.next_report.set(now.after(REPORT_EVERY));
-                report(owners, holders, Duration::from_micros(usual + EXCESS_MICROS / 2));
+                report(
+                    owners,
+                    holders.into_vec(),
+                    Duration::from_micros(usual + EXCESS_MICROS / 2),
+                );
             }
             None if is_done(reply) && holders.iter().all(|holder| holder.account.is_readable()) => {
                 holders.iter().for_each(|holder| self.learn(holder, took));

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use invalidation::{MARKER_SUFFIX, ServerBacklog};
+use placement::PerReplica;
 use servers::clock::Micros;
 
 use super::keep_alive::KeepAlives;
@@ -272,7 +273,10 @@ impl Reads {
             }
             Start::NearOrLeader | Start::Leader => (owners.leader(cx.request), 0),
         };
-        if owners.has_near_owners() && owners.replicas() > 1 && !cx.explains && self.draw() < KEEP_ALIVE {
+        let is_drawn =
+            owners.has_near_owners() && owners.replicas() > 1 && !cx.explains && self.draw() < KEEP_ALIVE;
+        // Each keep-alive takes three requests, which would be most of those of a large multiget.
+        if is_drawn && (cx.worker.multiget.get().is_none() || self.keep_alives.are_needed()) {
             cx.detach(&repairs.keep_alive);
         }
         let search = Search::from(first.place);
@@ -619,7 +623,7 @@ fn take_back<'o>(owners: &'o Owners, request: &RequestRef<'_>) -> Option<&'o Rep
 }
 
 /// The owners of the key in the order of their leases, without the one that was asked first.
-fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> Vec<&'o Replica> {
+fn others<'o>(owners: &'o Owners, search: Search, request: &RequestRef<'_>) -> PerReplica<&'o Replica> {
     let mut others = owners.in_order(request.key, request.hashed).holders;
     others.retain(|replica| replica.place != usize::from(search.first));
     let nearby = (0..others.len().min(NEARBY_MAX)).filter(|lease| search.nearby >> lease & 1 != 0);

@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use placement::PerReplica;
 use protocol::stage::{Answer, LEASE_MIN, Step, id_of};
 use servers::clock::{self, Micros};
 
@@ -177,7 +178,7 @@ impl<'m> Write<'m> {
             Op::Cas => Box::pin(self.prepare_cas()).await,
             _ => self.prepare_everywhere().await,
         }
-        let votes = Vec::from_iter(self.ballots.borrow().iter().map(|ballot| ballot.vote));
+        let votes = PerReplica::from_iter(self.ballots.borrow().iter().map(|ballot| ballot.vote));
         match verdict(self.request.op, &votes, self.replicas.len(), self.timing(&missed)) {
             // The leader path drops it, or waits for it to be sent again.
             Verdict::Commit if self.may_be_resent() => Box::pin(self.abort(WritePath::Late, missed)).await,
@@ -233,7 +234,7 @@ impl<'m> Write<'m> {
     }
 
     /// Records the answers in the order in which they arrive.
-    async fn gather(&self, mut asked: Vec<(&'m Replica, Subrequest)>) {
+    async fn gather(&self, mut asked: PerReplica<(&'m Replica, Subrequest)>) {
         std::future::poll_fn(|context| {
             asked.retain_mut(|(replica, reply)| match Pin::new(reply).poll(context) {
                 Poll::Ready(reply) => {
@@ -278,7 +279,7 @@ impl<'m> Write<'m> {
             self.ballots
                 .borrow_mut()
                 .retain(|ballot| !ballot.replica.is(busy));
-            self.gather(vec![ask(busy)]).await;
+            self.gather(PerReplica::from_iter([ask(busy)])).await;
         }
     }
 
@@ -310,7 +311,7 @@ impl<'m> Write<'m> {
             let prepare = Rc::new(self.steps.prepare(self.id, &command));
             Some((replica, replica.ask(&prepare, self.cx)))
         };
-        let first = Vec::from_iter(prepare(issuer, untagged(issuer)));
+        let first = PerReplica::from_iter(prepare(issuer, untagged(issuer)));
         let others = Vec::from_iter(self.replicas.iter().copied().filter(|other| !other.is(issuer)));
         let reads = ask_all(&others, &Rc::new(describe), self.cx);
         self.gather(first).await;
