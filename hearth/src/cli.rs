@@ -1,4 +1,4 @@
-//! The command line of `hearth`: `serve` and `init`, the operator's commands, and the commands of `loadtest`.
+//! The command line of `hearth`: `serve`, `install` and `init`, the operator's commands, and the commands of `loadtest`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use router::embedded::member::{KeptSockets, take_stored};
 
+use crate::error::Error;
 use crate::options::Options;
-use crate::{entry, serve};
+use crate::{entry, install, serve};
 
 /// The end of the help.
 const EXAMPLES: &str = "\
@@ -20,7 +21,7 @@ Examples:
                                          will my database survive it?
   hearth token | ssh B hearth token --set
                                          create a cluster's token, and copy it
-  hearth serve --join A,B,C -m 1024      on each machine of the cluster
+  hearth install --join A,B,C -m 1024    on each machine of the cluster
   hearth init                            then once, on any of them
                                          (clients connect to 127.0.0.1:11211)
   hearth status                          is all well?
@@ -40,11 +41,27 @@ Exit codes:
 Commands for a cluster: docs/reference/hearth.md
 How to write a scenario: docs/reference/scenarios.md";
 
+/// The end of the help of `install`, which stands in for a second list of the options of `serve`.
+const ABOUT_INSTALL: &str = "\
+Run it as root. It installs this binary, the user and the unit, unless a package
+owns them, and saves the options in /etc/default/hearth. See them with
+`hearth serve --help`.
+
+Run it again to upgrade, or to replace all options. Without options, it keeps
+the former ones. It checks them, waits until a stop is safe, and restarts the
+service only if something has changed.
+
+Example: hearth install --join 10.0.0.1,10.0.0.2,10.0.0.3 -m 1024
+Manual: docs/operate/serve.md";
+
 /// The headings of the help, each with its commands. The operator's commands stand under the one at `OPERATE`, and
 /// all others under the last.
 const TASKS: [(&str, &[&str]); 8] = [
     ("See what a resize costs", &["demo", "resize", "forecast"]),
-    ("Start a cluster", &["token", "serve", "init"]),
+    (
+        "Start a cluster",
+        &["token", "install", "serve", "init", "uninstall"],
+    ),
     ("Operate a cluster", &[]),
     (
         "Separate routers and servers",
@@ -80,6 +97,14 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(Box<Options>),
+    /// Install or upgrade this machine's member as a systemd service
+    #[command(
+        override_usage = "hearth install [OPTIONS OF SERVE]",
+        help_template = "{about-with-newline}\n{usage-heading} {usage}{after-help}",
+        after_help = ABOUT_INSTALL
+    )]
+    Install(Box<Options>),
+    Uninstall(install::Uninstall),
     Init(operator::Init),
     Token(operator::TokenArgs),
     #[command(flatten)]
@@ -112,13 +137,20 @@ fn run(mut args: Vec<OsString>, kept: KeptSockets) -> ExitCode {
         args.push("--help".into());
     }
     let mut cli = command_line(&name);
-    let matches = loadtest::parse(&mut cli, args);
+    let matches = loadtest::parse(&mut cli, args.clone());
     if let Some(exit) = loadtest::run(cli, &matches) {
         return exit;
     }
     loadtest::end_with_owner();
     match Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Command::Serve(options) => serve::main(&options, kept),
+        // The service gets the words as they were typed.
+        Command::Install(_) => {
+            install::install(&args[2..]).map_or_else(Error::report, |()| ExitCode::SUCCESS)
+        }
+        Command::Uninstall(args) => {
+            install::uninstall(&args).map_or_else(Error::report, |()| ExitCode::SUCCESS)
+        }
         Command::Init(args) => operator::init(&args),
         Command::Token(args) => operator::token(&args),
         Command::Operator(command) => operator::run(&command),

@@ -10,7 +10,9 @@ use atomic_file::private;
 use tracing::{info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
-const SHARED_MEMORY: &str = "/dev/shm";
+pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
+/// The beginning of the names that members create there.
+pub(crate) const ITEMS_PREFIX: &str = "hearth-serve-";
 /// The unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
 
@@ -41,7 +43,7 @@ pub(crate) fn lock(path: &Path) -> Result<(PathBuf, File), String> {
 
 fn default_for_items(state: &Path) -> PathBuf {
     let hash = xxh3_64(state.as_os_str().as_encoded_bytes());
-    Path::new(SHARED_MEMORY).join(format!("hearth-serve-{hash:016x}"))
+    Path::new(SHARED_MEMORY).join(format!("{ITEMS_PREFIX}{hash:016x}"))
 }
 
 /// Every user can create a name in shared memory first.

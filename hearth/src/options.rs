@@ -96,6 +96,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Reads and checks the arguments that follow `hearth serve`.
+    pub(crate) fn read(words: &[String]) -> Result<Self, String> {
+        let line = ["serve"].into_iter().chain(words.iter().map(String::as_str));
+        let options = <Self as clap::Parser>::try_parse_from(line).map_err(|error| {
+            let text = error.to_string();
+            let (cause, _usage) = text.split_once("\n\n").unwrap_or((&text, ""));
+            cause.trim_start_matches("error: ").to_owned()
+        })?;
+        options.check().map(|()| options)
+    }
+
     /// The admin addresses that `--join` names, each once.
     pub(crate) fn join(&self) -> Vec<String> {
         let mut named = Vec::new();

@@ -9,13 +9,11 @@ use std::process::{Command, ExitCode};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use admin_api::member::{Member, Server, Stage};
+use admin_api::member::{Member, Stage};
 use cache_node::config::Config;
 use cache_node::embedded::member as node;
-use router::OwnZone;
 use router::embedded::member::{
-    self as proxy, Ending, Identity, KeptSockets, MemberSecrets, OpenServer, OwnServer, Ports, SavedItems,
-    Security, Stream, Wishes,
+    self as proxy, Ending, Identity, KeptSockets, OpenServer, OwnServer, Ports, SavedItems, Stream,
 };
 use service::admin::{Access, Token};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -24,8 +22,9 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use crate::error::Error::{self, Failed, Refused};
-use crate::options::{self, ADMIN_PORT, Options};
-use crate::{directories, exposure, own_certificate, parts, ports, token};
+use crate::options::Options;
+use crate::plan::Plan;
+use crate::{directories, exposure, ports, token};
 
 /// How often a member checks that its server runs.
 const POLL: Duration = Duration::from_secs(2);
@@ -78,8 +77,7 @@ pub(crate) fn main(options: &Options, kept: KeptSockets) -> ExitCode {
         Ok(Some(Ending::Failed(why))) => Failed(why),
         Err(error) => error,
     };
-    eprintln!("hearth: {error}");
-    error.exit_code()
+    error.report()
 }
 
 fn failed(what: &'static str) -> impl Fn(io::Error) -> Error {
@@ -114,8 +112,6 @@ impl<'o> Prepared<'o> {
     async fn new(options: &'o Options, mut kept: KeptSockets) -> Result<Self, Error> {
         options.check().map_err(Refused)?;
         let shared_token = token::shared(options).map_err(Refused)?;
-        let name = options.name.clone().map_or_else(host_name, Ok)?;
-        let mut router = parts::router(options, &name).map_err(Refused)?;
         let path = (options.state.clone()).or_else(|| directories::state(|name| std::env::var_os(name)));
         let path =
             path.ok_or_else(|| Refused("HOME is not set: name a directory with --state".to_owned()))?;
@@ -124,58 +120,25 @@ impl<'o> Prepared<'o> {
             .map_or_else(|| token::own(&state), Ok)
             .map_err(Refused)?;
         let audience = token::audience().map_err(Refused)?;
-        router.admin_token = Some(token.file().to_owned());
-        router.secrets = Some(MemberSecrets {
-            token: token.clone(),
-            uses_certificates: options.tls_ca.is_some(),
-            audience,
-        });
-        let zone = match &router.zone {
-            Some(OwnZone::Named(zone)) => zone.clone(),
-            _ => name.to_ascii_lowercase(),
-        };
-        let wishes = Wishes {
-            name,
-            join: options.join(),
-            advertise: options.advertise,
-            admin_port: ADMIN_PORT,
-            state: state.clone(),
-            replicas: options.copies.into(),
-            security: Security {
-                authentication: options.auth_file.is_some(),
-                tls: options.tls_ca.is_some(),
-            },
-        };
-        let identity = Identity::find(wishes, Some(token.clone()), |awaited| {
+        let plan = Plan::new(options, &state, Some(token.clone()), |awaited| {
             eprintln!("hearth: {awaited}");
             // The wait has no limit, so clients must not share it.
             kept = KeptSockets::default();
         });
-        let identity = identity.await.map_err(Refused)?;
-        let admin = identity.admin();
-
-        let server = (!options.no_server).then(|| parts::server(options, admin.ip()));
-        let (server, ignored) = server.transpose().map_err(Refused)?.unzip();
-        if let Some(server) = &server {
-            parts::limit_item_size(&mut router, server);
-        }
-        let address = server
-            .as_ref()
-            .and_then(|server| Some(server.listen.first()?.address));
-        own_certificate::check(options, &router, address.map(|address| address.ip()))
-            .map_err(|error| Refused(error.to_string()))?;
-        identity.describe(address.map(|address| Server {
-            address: address.to_string(),
-            zone,
-            ..Default::default()
-        }));
-        let ports = ports::of(&options.listen, &router, admin).map_err(Refused)?;
-        let clients = proxy::close_unused(&router, &mut kept, &ports);
-        let admins = Vec::from_iter([admin].into_iter().chain(ports.local_admin));
-        ports::expect_free(&clients, &admins, address.as_slice()).map_err(Refused)?;
+        let plan = plan.await.map_err(Refused)?;
+        let clients = proxy::close_unused(&plan.router, &mut kept, &plan.ports);
+        let admins = plan.admin_addresses();
+        ports::expect_free(&clients, &admins, plan.server_address().as_slice()).map_err(Refused)?;
+        let Plan {
+            identity,
+            mut router,
+            server,
+            ignored,
+            ports,
+        } = plan;
         router.listen = ports.clients[0].ip();
         proxy::log_to_stderr(&router).map_err(Refused)?;
-        if let Some(ignored) = ignored.filter(|ignored| !ignored.is_empty()) {
+        if !ignored.is_empty() {
             warn!(
                 flags = ignored.join(", "),
                 "these memcached options have no effect in Hearth"
@@ -326,15 +289,6 @@ impl<'o> Prepared<'o> {
             Ok(())
         })
     }
-}
-
-fn host_name() -> Result<String, Error> {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    options::name(&name).map_err(|why| {
-        Refused(format!(
-            "the host name {name:?} cannot name a member, because {why}: add --name"
-        ))
-    })
 }
 
 async fn server_ends(server: &Running) {

@@ -30,7 +30,7 @@ const WRITTEN: &str = "<!-- `just reference` writes this page from the programs.
 const SHARED_GROUP: &str = "Authentication and TLS:";
 const SERVICES: [&str; 2] = ["cache-node", "router"];
 /// The commands that `loadtest` lacks.
-const OF_MEMBERS: [&str; 2] = ["serve", "init"];
+const OF_MEMBERS: [&str; 4] = ["serve", "init", "install", "uninstall"];
 /// Options that the manual names without their program: those of helm, mysqldump and the scripts of Hearth.
 const OF_OTHER_PROGRAMS: [&str; 7] = [
     "--auto-compaction-retention",
@@ -138,7 +138,13 @@ fn the_pages_of_options_are_the_help_texts() {
     for server in SERVICES {
         assert_page(server, &page(server, &help(server)));
     }
-    assert_page("serve", &page("serve and init", &OF_MEMBERS.map(help).join("\n")));
+    assert_page(
+        "serve",
+        &page(
+            "serve, init, install and uninstall",
+            &OF_MEMBERS.map(help).join("\n"),
+        ),
+    );
     let mut text = page("loadtest", &help(""));
     let mut printed = BTreeMap::new();
     for command in commands_below("") {
@@ -323,9 +329,11 @@ fn options_of(text: &str) -> impl Iterator<Item = &str> {
 #[ignore = "slow"]
 fn every_option_of_the_manual_exists_under_that_name() {
     let mut commands = commands_below("");
-    let others = "serve init cache-node router status add remove replace wait confirm abort top key delete";
+    let others =
+        "serve init uninstall cache-node router status add remove replace wait confirm abort top key delete";
     commands.extend(others.split(' ').map(str::to_owned));
-    let helps: BTreeMap<&str, String> = commands.iter().map(|name| (&**name, help(name))).collect();
+    let mut helps: BTreeMap<&str, String> = commands.iter().map(|name| (&**name, help(name))).collect();
+    helps.insert("install", help("serve"));
     let any_help: String = helps.values().map(String::as_str).collect();
     let (mut wrong, mut seen) = (Vec::new(), 0);
     for (page, text) in written_pages() {

@@ -22,7 +22,8 @@ mod token_file;
 mod commands;
 
 pub use args::{Command, Init, Promote, TokenArgs};
-pub use commands::{init, run, run_promote, token};
+pub use commands::{await_safe_restart, init, run, run_promote, token};
 pub use session::get;
 pub use status::findings::findings;
 pub use status::held::held_bytes;
+pub use token_file::give_to_service;

@@ -29,14 +29,16 @@ pub(crate) fn save(file: &Path, secret: &str) -> io::Result<()> {
     if let Ok(former) = fs::metadata(file) {
         chown(&draft, Some(former.uid()), Some(former.gid()))?;
         fs::set_permissions(&draft, former.permissions())?;
-    } else if is_for_service && give_to_service(&draft) {
-        fs::set_permissions(&draft, Permissions::from_mode(OWNER_AND_GROUP))?;
+    } else if is_for_service {
+        let _only_root_reads_it = give_to_service(&draft);
     }
     fs::rename(draft, file)
 }
 
-/// Returns false on a system without the tools for that, where only root can then read the file.
-fn give_to_service(file: &Path) -> bool {
+/// Lets the service's group read the file, and creates that group if it is missing. Returns false on a system without the
+/// tools for that.
+#[must_use]
+pub fn give_to_service(file: &Path) -> bool {
     let succeeds = |command: &mut Command| {
         command
             .stderr(Stdio::null())
@@ -44,7 +46,9 @@ fn give_to_service(file: &Path) -> bool {
             .is_ok_and(|status| status.success())
     };
     let change_group = || succeeds(Command::new("chgrp").arg(GROUP).arg(file));
-    change_group() || succeeds(Command::new("groupadd").args(["-f", "-r", GROUP])) && change_group()
+    let has_group =
+        change_group() || succeeds(Command::new("groupadd").args(["-f", "-r", GROUP])) && change_group();
+    has_group && fs::set_permissions(file, Permissions::from_mode(OWNER_AND_GROUP)).is_ok()
 }
 
 /// A note if all users of the machine can read the file, through its directories too. Docker and Kubernetes mount secrets in

@@ -10,6 +10,8 @@ mod token;
 mod wait;
 mod watch;
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde_json::json;
@@ -41,6 +43,24 @@ pub fn init(args: &Init) -> ExitCode {
 /// Runs `hearth token`, with the exit codes of [`run`].
 pub fn token(args: &TokenArgs) -> ExitCode {
     token::token(args).map_or_else(|failure| report(&failure), |()| ExitCode::SUCCESS)
+}
+
+/// Waits until the member at `admin` may restart. If that takes time, it prints why, and once the `advice`.
+///
+/// # Errors
+/// The member does not answer, or refuses the token.
+pub fn await_safe_restart(
+    admin: SocketAddr,
+    admin_token: Option<PathBuf>,
+    advice: &str,
+) -> Result<(), String> {
+    let target = Target {
+        router: Some(admin.to_string()),
+        admin_token,
+        json: false,
+    };
+    let waited = Session::new(&target).and_then(|session| wait::until_restart(&session, advice));
+    waited.map_err(|failure| failure.to_string())
 }
 
 fn report(failure: &Failure) -> ExitCode {

@@ -12,7 +12,7 @@ use service::amount::time_text;
 use super::change::{ABSENCE_MAX, POLL, await_changes};
 use crate::args;
 use crate::session::{Failure, Session, pause, read};
-use crate::status::readiness::{Readiness, endless_refills, refilled, safe_to_stop};
+use crate::status::readiness::{Readiness, endless_refills, refilled, safe_to_restart, safe_to_stop};
 use crate::text::paragraph;
 
 /// Each look asks all servers and routers, so a long wait looks less often than one for a change.
@@ -35,6 +35,22 @@ const SAFE: Condition = Condition {
     judge: safe_to_stop,
     failure: "it is not safe to stop a machine",
 };
+
+const RESTART: Condition = Condition {
+    judge: safe_to_restart,
+    failure: "it is not safe to restart this member",
+};
+
+pub(super) fn until_restart(session: &Session, advice: &str) -> Result<(), Failure> {
+    if await_condition(session, &RESTART, clock::now(), Some(Duration::ZERO)).is_err() {
+        session.remark(&paragraph(
+            "",
+            &format!("The member restarts once that is safe. {advice}"),
+        ));
+        await_condition(session, &RESTART, clock::now(), None)?;
+    }
+    Ok(())
+}
 
 pub(super) fn wait(session: &Session, args: &args::Until) -> Result<(), Failure> {
     let began = clock::now();

@@ -133,6 +133,28 @@ pub(crate) fn safe_to_stop(cluster: &Overview) -> Readiness {
     Readiness::after(reasons)
 }
 
+/// Whether a member can restart with its items. A cluster that is too small for [`safe_to_stop`] must be upgraded too, so
+/// there it is enough that nothing else is wrong.
+pub(crate) fn safe_to_restart(cluster: &Overview) -> Readiness {
+    let verdict = safe_to_stop(cluster);
+    let Readiness::Never(_) = verdict else {
+        return verdict;
+    };
+    let mut found = problems(cluster);
+    found.retain(|problem| !HARMLESS.contains(&problem.code));
+    let mut reasons = Vec::from_iter(
+        found
+            .iter()
+            .map(|problem| format!("{} {}", problem.what, problem.cure)),
+    );
+    reasons.extend(resize(cluster));
+    if reasons.is_empty() {
+        refilled(cluster)
+    } else {
+        Readiness::NotYet(reasons)
+    }
+}
+
 fn unconfirmed(delay: &Delay) -> String {
     format!(
         "{} {}",
@@ -332,7 +354,7 @@ fn machine_with_all_replicas(pool: &Pool) -> Option<&str> {
 mod tests {
     use serde_json::{Value, from_value, json};
 
-    use super::{Readiness, refilled, safe_to_stop};
+    use super::{Overview, Readiness, refilled, safe_to_restart, safe_to_stop};
 
     const POOL: &str = "/pools/0";
     const SERVER: &str = "/pools/0/servers/1";
@@ -347,8 +369,8 @@ mod tests {
         "/routers/2/report/member",
     ];
 
-    /// Judges members with two replicas, after `edits`. Returns the verdicts without and with `--safe`.
-    fn verdicts(machines: usize, edits: &[(&str, Value)]) -> [String; 2] {
+    /// Members with two replicas, after `edits`.
+    fn cluster(machines: usize, edits: &[(&str, Value)]) -> Overview {
         let server = |number| json!({"name": format!("web{number}"), "address": format!("10.0.0.{number}:11212"), "zone": format!("web{number}")});
         let router = |number| {
             let member = json!({"name": format!("web{number}"), "stage": "joined", "copies": 2, "server": server(number)});
@@ -363,7 +385,12 @@ mod tests {
             let edited = cluster.pointer_mut(place).and_then(Value::as_object_mut).unwrap();
             edited.extend(fields.as_object().unwrap().clone());
         }
-        let cluster = from_value(cluster).unwrap();
+        from_value(cluster).unwrap()
+    }
+
+    /// Returns the verdicts without and with `--safe`.
+    fn verdicts(machines: usize, edits: &[(&str, Value)]) -> [String; 2] {
+        let cluster = cluster(machines, edits);
         [refilled(&cluster), safe_to_stop(&cluster)].map(|verdict| match verdict {
             Readiness::Ready => "ready".to_owned(),
             Readiness::NotYet(reasons) => format!("wait {}", reasons.join(" ")),
@@ -401,6 +428,19 @@ mod tests {
         );
         let unjoined = json!({"problems": [{"code": "not_joined", "what": "web2 joins"}]});
         check(2, &[(MEMBERS[1], unjoined)], ["wait joins", "wait joins"]);
+    }
+
+    #[test]
+    fn a_member_of_a_small_cluster_may_restart_while_the_others_are_well() {
+        for machines in 1..=3 {
+            assert_eq!(safe_to_restart(&cluster(machines, &[])), Readiness::Ready);
+        }
+        for machines in 2..=3 {
+            for edit in [json!({"error": "refused"}), json!({"restart_unnoticed": true})] {
+                let verdict = safe_to_restart(&cluster(machines, &[(SERVER, edit)]));
+                assert!(matches!(verdict, Readiness::NotYet(_)), "{verdict:?}");
+            }
+        }
     }
 
     #[test]
