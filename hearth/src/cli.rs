@@ -43,9 +43,9 @@ How to write a scenario: docs/reference/scenarios.md";
 
 /// The end of the help of `install`, which stands in for a second list of the options of `serve`.
 const ABOUT_INSTALL: &str = "\
-Run it as root. It installs this binary, the user and the unit, unless a package
-owns them, and saves the options in /etc/default/hearth. See them with
-`hearth serve --help`.
+Run it as root, with the options that `hearth serve --help` lists. It saves them
+in /etc/default/hearth, and installs this binary, the user and the unit, unless
+a package owns those.
 
 Run it again to upgrade, or to replace all options. Without options, it keeps
 the former ones. It checks them, waits until a stop is safe, and restarts the

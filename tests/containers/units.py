@@ -15,11 +15,11 @@ LOGIN = "set login 0 0 11\r\nshop secret\r\n"
 ASK = ["sh", "-c", 'printf %s "$1" | nc.openbsd -N 127.0.0.1 11211', "-"]
 
 
-def boot(engine: Engine) -> tuple[Container, Path]:
-    """Starts systemd, with the files that the package installs. Returns the container and its root folder."""
+def boot_empty(engine: Engine) -> tuple[Container, Path]:
+    """Starts systemd, with the binary as /hearth. Returns the container and its root folder."""
     root = engine.folder("machine")
     root.chmod(0o755)
-    for folder in ("etc/default", "etc/hearth", "etc/systemd/system", "usr", "var/lib", "var/tmp", "tmp"):
+    for folder in ("etc/default", "etc/systemd/system", "usr", "var/lib", "var/tmp", "tmp"):
         (root / folder).mkdir(parents=True)
     for name in ("bin", "sbin", "lib", "lib64"):
         (root / name).symlink_to(f"usr/{name}")
@@ -34,16 +34,26 @@ def boot(engine: Engine) -> tuple[Container, Path]:
         if wanted.parent.name.split(".")[0] in ("sysinit", "basic") and not wanted.name.startswith("systemd-journald"):
             (root / "etc/systemd/system" / wanted.name).unlink(missing_ok=True)
             (root / "etc/systemd/system" / wanted.name).symlink_to("/dev/null")
-    shutil.copy(ROOT / "ops/package/router.json", root / "etc/hearth")
     options = ["--systemd=always", "--cap-add=SYS_ADMIN", "--shm-size=2g", "--volume=/usr:/usr:O", f"--volume={ROOT}/ops:/ops:ro"]
     options += [f"--volume={engine.hearth}:/hearth:ro", "--env=PATH=/usr/bin:/usr/sbin"]
     machine = engine.start([*options, "--rootfs", root, "/usr/lib/systemd/systemd", "--unit=test.target"])
     wait("systemd runs", lambda: machine.attempt("systemctl", "is-active", "test.target").returncode == 0)
     # On a machine, systemd shares its mounts by itself. It needs that to pass credentials to a service.
     machine.execute("mount", "--make-rshared", "/run")
+    return machine, root
+
+
+def install_package(machine: Container) -> None:
     install = "install /hearth /usr/bin && cp /ops/systemd/*.service /usr/lib/systemd/system"
+    install += " && install -D -m 644 -t /etc/hearth /ops/package/router.json"
     install += " && cp /ops/systemd/hearth.sysusers /usr/lib/sysusers.d/hearth.conf && sh /ops/package/postinstall configure"
     machine.execute("sh", "-c", install)
+
+
+def boot(engine: Engine) -> tuple[Container, Path]:
+    """The same as `boot_empty`, with the files that the package installs."""
+    machine, root = boot_empty(engine)
+    install_package(machine)
     return machine, root
 
 
@@ -126,9 +136,7 @@ def the_node_restores_what_it_saved_as_a_dynamic_user(engine: Engine) -> None:
 
 def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(engine: Engine) -> None:
     (first, first_root), (second, second_root) = boot(engine), boot(engine)
-    page = "operate/serve.md"
-    enable = " && ".join(recipe(page, "systemctl enable"))
-    init = recipe(page, "hearth init")[0]
+    enable = f"systemctl enable {MEMBER} && systemctl restart {MEMBER}"
     first.execute("sh", "-c", enable)
     wait_until_ready(first, MEMBER, 9311)
     assert "STORED" in first.execute(*ASK, "set alone 0 0 5\r\nvalue\r\n")
@@ -138,11 +146,11 @@ def the_service_of_a_member_serves_alone_and_in_a_cluster_and_keeps_its_items(en
     first.execute("systemctl", "stop", MEMBER)
 
     second.execute("sh", "-c", 'echo "$1" | hearth token --set', "-", first.execute("hearth", "token").strip())
-    flags = recipe(page, "SERVE_FLAGS")[0].replace("10.0.0.1,10.0.0.2,10.0.0.3", f"{first.address},{second.address}")
+    flags = f'SERVE_FLAGS="--join {first.address},{second.address} -m 1024"'
     for machine, root in (first, first_root), (second, second_root):
         (root / f"etc/default/{MEMBER}").write_text(flags + "\n")
         machine.execute("sh", "-c", enable)
-    assert "2 machines" in " ".join(second.execute(*init.split()).split())
+    assert "2 machines" in " ".join(second.execute("hearth", "init").split())
     assert "value" not in first.execute(*ASK, "get alone\r\n")
     assert "STORED" in first.execute(*ASK, "set shared 0 0 5\r\nvalue\r\n")
 

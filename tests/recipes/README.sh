@@ -5,9 +5,4 @@ built='s/cargo run --/hearth/'
 run 'resize --from' "$built"
 says '8 to 10, cold .*too many' 'one server at a time'
 
-# shellcheck source=tests/recipes/machines.sh
-. "$ROOT/tests/recipes/machines.sh"
-needs groupadd
-copies_token
-found_cluster 'hearth serve --join'
-shares_keys 11211
+elsewhere 'scp hearth' tests/containers/install.py

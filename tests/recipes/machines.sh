@@ -46,13 +46,6 @@ shares_keys() { # shares_keys PORT: a value that one machine stores is read at a
   prints value on 3 nc -N 127.0.0.1 "$1" < <(printf 'get shared\r\n')
 }
 
-copies_token() { # copies_token: runs the block that copies the token. The machines share /etc, so the copy gets another name
-  # shellcheck disable=SC2317,SC2329 # The block calls it.
-  ssh() { "${@:2}" --admin-token /etc/hearth/copied; }
-  run 'hearth token |'
-  cmp /etc/hearth/{admin-token,copied}
-}
-
 machine 1
 machine 2
 machine 3

@@ -113,7 +113,11 @@ pub(super) fn systemctl(args: &[&str]) -> Result<String, String> {
 pub(super) fn last_words() -> Option<String> {
     run("journalctl", &["--sync"]).ok()?;
     // The journal may not know the unit of a process that has ended at once.
-    let log = run("journalctl", &["--identifier=hearth", "--since=-10s", "--output=cat"]).ok()?;
+    let log = run(
+        "journalctl",
+        &["--identifier=hearth", "--since=-10s", "--output=cat"],
+    )
+    .ok()?;
     let mut errors = log.lines().filter_map(|line| line.strip_prefix("hearth: "));
     errors.next_back().map(str::to_owned)
 }
