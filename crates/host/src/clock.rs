@@ -36,7 +36,7 @@ pub fn micros() -> u64 {
     static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(now);
     #[cfg(feature = "simulation")]
     if crate::simulation::is_running() {
-        return u64::try_from(crate::simulation::elapsed().as_micros()).unwrap_or(u64::MAX);
+        return u64::try_from(crate::simulation::elapsed_here().as_micros()).unwrap_or(u64::MAX);
     }
     u64::try_from(now().duration_since(*START).as_micros()).unwrap_or(u64::MAX)
 }

@@ -6,11 +6,13 @@ use std::sync::atomic::AtomicBool;
 use std::task::Wake;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::task::LocalSet;
 
 use super::dice::Dice;
 use super::disk_image::{DiskImage, DiskState};
 use super::machine_state::{Machine, MachineState};
+use super::own_clock::OwnClock;
 use super::wakeups::Signal;
 use super::world::{World, with};
 
@@ -27,6 +29,7 @@ impl Machine {
                 name: name.to_owned(),
                 dice,
                 clock_ahead: Duration::ZERO,
+                own_clock: None,
                 disk: DiskImage::default(),
                 disk_state: DiskState::Fine,
                 tasks: None,
@@ -126,8 +129,46 @@ impl Machine {
         self.state(|state| state.is_paused = true);
     }
 
+    /// Stops the process and all its clocks, as when a host suspends a virtual machine.
+    ///
+    /// # Panics
+    /// Unless the machine has [its own clocks](Self::use_own_clocks).
+    pub fn suspend(self) {
+        self.pause();
+        self.state(|state| state.own_clock.as_mut().expect("its own clocks").is_stopped = true);
+    }
+
+    /// Ends a pause or a suspension.
     pub fn resume(self) {
-        self.state(|state| state.is_paused = false);
+        self.state(|state| {
+            state.is_paused = false;
+            if let Some(clock) = &mut state.own_clock {
+                clock.is_stopped = false;
+            }
+        });
+    }
+
+    /// Gives the machine clocks that can stop. Call it before a process starts. The simulation then takes a step in
+    /// each millisecond, so it is slower.
+    pub fn use_own_clocks(self) {
+        with(|world| world.machines[self.0].own_clock = Some(OwnClock::new(world.now)));
+    }
+
+    pub(super) fn own_clock(self) -> Option<Handle> {
+        self.state(|state| state.own_clock.as_ref().map(OwnClock::handle))
+    }
+
+    /// Lets another machine's task look at this machine's process. If this machine has its own clocks, `look` reads
+    /// those, because the process's times make sense only by them.
+    pub fn inspect<T>(self, look: impl FnOnce() -> T) -> T {
+        let Some(clock) = self.own_clock() else {
+            return look();
+        };
+        let _entered = clock.enter();
+        let caller = with(|world| std::mem::replace(&mut world.current, self));
+        let seen = look();
+        with(|world| world.current = caller);
+        seen
     }
 
     /// Sets how far the machine's wall clock is ahead of the simulation's time.

@@ -8,6 +8,7 @@ use tokio::task::LocalSet;
 
 use super::dice::Dice;
 use super::disk_image::{DiskImage, DiskState};
+use super::own_clock::OwnClock;
 use super::wakeups::Signal;
 
 /// A machine with an address, a clock, a disk, and at most one process.
@@ -18,6 +19,8 @@ pub(super) struct MachineState {
     pub(super) name: String,
     pub(super) dice: Dice,
     pub(super) clock_ahead: Duration,
+    /// Without one, the machine has the simulation's clock.
+    pub(super) own_clock: Option<OwnClock>,
     pub(super) disk: DiskImage,
     pub(super) disk_state: DiskState,
     /// The tasks of the machine's process. The scheduler takes them out while it runs them.

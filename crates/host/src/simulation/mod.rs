@@ -9,6 +9,8 @@ mod disk_image;
 mod machine;
 mod machine_state;
 mod network;
+mod own_clock;
+mod snapshot;
 mod sockets;
 mod stream;
 mod wakeups;
@@ -25,7 +27,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use tokio::runtime::Builder;
+use tokio::runtime::Handle;
+use tokio::task::coop::unconstrained;
 use tokio::time::sleep;
 
 pub use dice::Dice;
@@ -34,6 +37,8 @@ pub use disk::without_files;
 pub use disk_image::{DiskImage, DiskState};
 pub use machine_state::Machine;
 pub use network::{Connection, Direction, Trap};
+use own_clock::paused_runtime;
+pub use snapshot::Snapshot;
 pub use sockets::Link;
 pub use stream::{Listener, Stream, connect};
 use wakeups::Deferred;
@@ -63,40 +68,46 @@ pub struct Setup {
 /// # Panics
 /// If `main` panics, or if a process is busy forever while time stands still.
 pub fn run<T: 'static>(setup: Setup, main: impl Future<Output = T> + 'static) -> T {
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build();
-    let runtime = runtime.expect("a runtime without I/O needs nothing from the system");
-    runtime.block_on(async {
-        let _installed = World::install(setup);
-        let task = Rc::new(Cell::new(None));
-        Machine::new("main").start_with(|tasks| task.set(Some(tasks.spawn_local(main))));
-        let mut task = task.take().expect("the task has started");
-        let mut alarm = pin!(sleep(Duration::ZERO));
-        let scheduler = poll_fn(|cx| {
-            loop {
-                run_ready_processes(cx.waker());
-                if let Poll::Ready(ended) = pin!(&mut task).poll(cx) {
-                    return Poll::Ready(ended);
-                }
-                let Some(next) = with(|world| world.next_event()) else {
-                    return Poll::Pending;
-                };
-                if alarm.deadline() != next.into() {
-                    alarm.as_mut().reset(next.into());
-                }
-                std::task::ready!(alarm.as_mut().poll(cx));
+    let runtime = paused_runtime();
+    let _entered = runtime.enter();
+    let _installed = World::install(setup);
+    let task = Rc::new(Cell::new(None));
+    Machine::new("main").start_with(|tasks| task.set(Some(tasks.spawn_local(main))));
+    let mut task = task.take().expect("the task has started");
+    let mut alarm = pin!(sleep(Duration::ZERO));
+    // It returns `None` when a machine's own clock must advance, because one runtime cannot run inside another.
+    let mut scheduler = |cx: &mut Context<'_>| {
+        loop {
+            if with(|world| world.has_lagging_clock()) {
+                return Poll::Ready(None);
             }
-        });
-        let ended = tokio::task::coop::unconstrained(scheduler).await;
-        ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
-    })
+            run_ready_processes(cx.waker());
+            if let Poll::Ready(ended) = pin!(&mut task).poll(cx) {
+                return Poll::Ready(Some(ended));
+            }
+            let Some(next) = with(|world| world.next_event()) else {
+                return Poll::Pending;
+            };
+            if alarm.deadline() != next.into() {
+                alarm.as_mut().reset(next.into());
+            }
+            std::task::ready!(alarm.as_mut().poll(cx));
+        }
+    };
+    loop {
+        match runtime.block_on(unconstrained(poll_fn(&mut scheduler))) {
+            Some(Ok(result)) => return result,
+            Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+            None => with(World::advance_own_clocks),
+        }
+    }
 }
 
 fn run_ready_processes(scheduler: &Waker) {
     with(|world| world.begin_round(scheduler));
     while let Some((machine, mut tasks, waker)) = with(World::next_poll) {
+        let own_clock = machine.own_clock();
+        let _entered = own_clock.as_ref().map(Handle::enter);
         let _ = pin!(&mut tasks).poll(&mut Context::from_waker(&waker));
         let (ended, polls) = with(|world| world.end_poll(machine, tasks));
         // The tasks' destructors use the simulation's state, so that state must not be borrowed here.
@@ -130,13 +141,24 @@ pub fn fingerprint() -> u64 {
     with(|world| world.network.fingerprint())
 }
 
-/// Wakes `waker` at the time `at`.
+/// Wakes `waker` at the time `at` of the calling task's machine.
 pub fn wake_at(at: Instant, waker: Waker) {
-    with(|world| world.schedule(at, Event::Wake(waker)));
+    with(|world| match &mut world.here().own_clock {
+        Some(clock) => clock.alarms.push((at, waker)),
+        None => world.schedule(at, Event::Wake(waker)),
+    });
+}
+
+/// The time since the simulation began, by the clocks of the calling task's machine.
+pub(crate) fn elapsed_here() -> Duration {
+    with(|world| {
+        let behind = world.here().own_clock.as_ref().map(|clock| clock.behind);
+        world.elapsed() - behind.unwrap_or_default()
+    })
 }
 
 pub(crate) fn unix() -> Duration {
-    with(|world| BEGINNING + world.elapsed() + world.here().clock_ahead)
+    BEGINNING + elapsed_here() + with(|world| world.here().clock_ahead)
 }
 
 pub(crate) fn random() -> u64 {

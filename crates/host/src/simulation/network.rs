@@ -107,9 +107,10 @@ impl World {
         self.network.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    fn link_from(&self, end: End) -> Link {
-        let sockets = &self.network.connections[end.0];
-        self.link(sockets[end.1].machine, sockets[end.other().1].machine)
+    fn is_held(&self, sender: End) -> bool {
+        let sockets = &self.network.connections[sender.0];
+        let link = self.link(sockets[sender.1].machine, sockets[sender.other().1].machine);
+        link.holds(sockets[sender.1].sent.front().map(|(_, segment)| segment))
     }
 
     /// How long the next bytes take from one machine to the other.
@@ -117,7 +118,7 @@ impl World {
         let usual = self.machines[from.0].dice.millis_up_to(self.setup.latency_max_ms);
         match self.link(from, to) {
             Link::Slow(more) => usual + more,
-            Link::Open | Link::Holds | Link::Refuses => usual,
+            Link::Open | Link::Holds | Link::Refuses | Link::HoldsOver(_) => usual,
         }
     }
 
@@ -176,7 +177,7 @@ impl World {
     /// Closes one end of a connection. If it is aborted or has unread bytes, it sends a reset and drops the
     /// bytes that it could not send yet.
     pub(super) fn close(&mut self, end: End, is_aborted: bool) {
-        let is_held = self.link_from(end) == Link::Holds;
+        let is_held = self.is_held(end);
         let socket = self.network.socket(end);
         if !std::mem::take(&mut socket.is_open) || socket.is_reset {
             return;
@@ -223,7 +224,7 @@ impl World {
         if socket.stuck_until.map_or(*due, |until| until.max(*due)) > self.now {
             return None;
         }
-        let is_open = self.link_from(sender) != Link::Holds;
+        let is_open = !self.is_held(sender);
         if !is_open {
             self.give_up_in_time(sender);
         }

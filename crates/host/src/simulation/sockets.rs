@@ -18,6 +18,22 @@ pub enum Link {
     Holds,
     /// Connections between the two machines are reset, and new ones are refused.
     Refuses,
+    /// A write of more than so many bytes waits at the sender, with all that follows it on its connection. Connections
+    /// still open, as on a path with a wrong MTU.
+    HoldsOver(usize),
+}
+
+impl Link {
+    /// Whether a connection's bytes wait, if `next` is the first segment that has not arrived.
+    pub(super) fn holds(self, next: Option<&Segment>) -> bool {
+        match self {
+            Self::Holds => true,
+            Self::HoldsOver(bytes_max) => {
+                matches!(next, Some(Segment::Bytes(bytes)) if bytes.len() > bytes_max)
+            }
+            Self::Open | Self::Slow(_) | Self::Refuses => false,
+        }
+    }
 }
 
 /// One end of a connection: its number, and 0 for the client or 1 for the server.

@@ -12,6 +12,7 @@ use tokio::task::LocalSet;
 use super::Setup;
 use super::dice::Dice;
 use super::machine_state::{Machine, MachineState};
+use super::own_clock::TICK;
 use super::sockets::Network;
 use super::wakeups::{Deferred, Wakeups};
 
@@ -108,7 +109,26 @@ impl World {
     }
 
     pub(super) fn next_event(&self) -> Option<Instant> {
-        self.events.first_key_value().map(|((at, _), _)| *at)
+        let event = self.events.first_key_value().map(|((at, _), _)| *at);
+        let has_own_clock = self.machines.iter().any(|state| state.own_clock.is_some());
+        let tick = has_own_clock.then(|| self.now + TICK);
+        event.into_iter().chain(tick).min()
+    }
+
+    pub(super) fn has_lagging_clock(&self) -> bool {
+        let mut clocks = self.machines.iter().filter_map(|state| state.own_clock.as_ref());
+        clocks.any(|clock| clock.lags(tokio::time::Instant::now().into_std()))
+    }
+
+    pub(super) fn advance_own_clocks(&mut self) {
+        let now = tokio::time::Instant::now().into_std();
+        for clock in self
+            .machines
+            .iter_mut()
+            .filter_map(|state| state.own_clock.as_mut())
+        {
+            clock.follow(now);
+        }
     }
 
     /// Reads the clock, and carries out the events that are due.
