@@ -52,6 +52,12 @@ fn the_model_of_outages_is_as_expected() {
 
 #[test]
 #[ignore = "needs rustc"]
+fn the_model_of_views_is_as_expected() {
+    explore("views", "2");
+}
+
+#[test]
+#[ignore = "needs rustc"]
 fn the_model_of_marker_copies_is_as_expected() {
     explore("marker_copies", "3");
 }
