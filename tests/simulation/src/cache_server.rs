@@ -142,14 +142,25 @@ impl CacheServer {
         self
     }
 
-    /// Runs the server of a member, in the process of its router.
+    /// A server that has yet to start, and then has this one's process id and release.
+    pub(super) fn double(&self) -> Self {
+        let double = Self::new(&self.stages);
+        double.traits.set(self.traits.get());
+        double
+    }
+
+    /// Runs the server of a member, in the process of its router. With a `snapshot`, it goes on from there.
     pub(super) fn beside_router(
         self,
         port: u16,
         saved: Option<Saved>,
+        snapshot: Option<Snapshot>,
         started: impl FnOnce(&Rc<Running>),
     ) -> impl Future<Output = ()> {
-        let start = move || Process::start(random::u64(), now(), saved.as_ref());
+        let start = move || match snapshot {
+            Some(snapshot) => Process::revert(random::u64(), now(), snapshot),
+            None => Process::start(random::u64(), now(), saved.as_ref()),
+        };
         self.run(port, (ServerKind::SavingNode, Rc::default()), start, started)
     }
 

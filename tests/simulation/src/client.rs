@@ -9,9 +9,10 @@ use std::time::Duration;
 use host::simulation::{Stream, connect, elapsed};
 use placement::transition::FENCE_MAX;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::history::{Moment, value};
+use super::outage_plan::Clients;
 use super::plan::{Extra, FaultProfile};
 use super::router::PORT;
 use super::spike::BACKLOG_MAX;
@@ -22,6 +23,10 @@ use super::world::{Broken, World};
 /// long, because a router on a slow link can lose several races for one. During a change of servers, a write may also
 /// wait for the end of a fence.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Dalli's `socket_timeout` and `socket_failure_delay`.
+pub(super) const DALLI_TIMEOUT: Duration = Duration::from_secs(1);
+const DALLI_RESENDS_AFTER: Duration = Duration::from_millis(100);
+const DALLI_VALUE_BYTES: usize = 2048;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
@@ -40,6 +45,11 @@ pub(super) struct Client {
     pub router: usize,
     stream: Option<BufReader<Stream>>,
     pub connected_at: Duration,
+    kind: Clients,
+    /// How many of its requests have got no reply within Dalli's timeout.
+    pub timeouts: u64,
+    /// How many it has sent again.
+    pub resends: u64,
 }
 
 struct Exchange<'a> {
@@ -51,11 +61,18 @@ struct Exchange<'a> {
 
 impl Client {
     pub(super) fn new(world: &Rc<World>, router: usize) -> Self {
+        Self::of_kind(world, router, Clients::Patient)
+    }
+
+    pub(super) fn of_kind(world: &Rc<World>, router: usize, kind: Clients) -> Self {
         Self {
             world: Rc::clone(world),
             router,
             stream: None,
             connected_at: Duration::ZERO,
+            kind,
+            timeouts: 0,
+            resends: 0,
         }
     }
 
@@ -80,7 +97,13 @@ impl Client {
             })
             .await
         };
-        let answer = {
+        let answer = if self.kind == Clients::Dalli {
+            let Ok(answer) = timeout(DALLI_TIMEOUT, exchange).await else {
+                self.timeouts += 1;
+                return None;
+            };
+            Ok(answer)
+        } else {
             let mut exchange = pin!(exchange);
             let has_copies = || world.running(router).is_some_and(|running| running.has_copies());
             // While a pool changes to a single copy, writes still reach all former replicas.
@@ -170,6 +193,17 @@ impl Client {
         self.stream.is_some()
     }
 
+    /// Call this after a request has got no reply. Returns whether the client sends it again, and has connected for that.
+    pub(super) async fn reconnects(&mut self) -> bool {
+        if self.kind == Clients::Patient {
+            return false;
+        }
+        sleep(DALLI_RESENDS_AFTER).await;
+        let is_connected = self.is_connected().await;
+        self.resends += u64::from(is_connected);
+        is_connected
+    }
+
     /// Sends `get` or `gets`. Returns the keys that were found, and their cas uniques.
     pub(super) async fn get(&mut self, command: &str, keys: &[String]) -> Option<Vec<(String, u64)>> {
         self.is_connected().await;
@@ -194,7 +228,11 @@ impl Client {
                 ));
             }
         };
-        self.ask(&format!("{command} {}\r\n", keys.join(" ")), read).await
+        let request = format!("{command} {}\r\n", keys.join(" "));
+        match self.ask(&request, read).await {
+            None if self.reconnects().await => self.ask(&request, read).await,
+            found => found,
+        }
     }
 
     /// Sends `mg`, and checks that the value is current. A value with the stale flag `X` is not checked.
@@ -232,7 +270,10 @@ impl Client {
             .history
             .borrow_mut()
             .begin_write(key, command, self.router);
-        let value = value(key, number);
+        let value = match self.kind {
+            Clients::Patient => value(key, number),
+            Clients::Dalli => format!("{:DALLI_VALUE_BYTES$}", value(key, number)),
+        };
         let length = value.len();
         let request = match write {
             Write::Set | Write::Add | Write::Replace => {
@@ -243,9 +284,14 @@ impl Client {
             Write::Delete => format!("delete {key}\r\n"),
             Write::Invalidate => format!("md {key} I\r\n"),
         };
-        let reply = self
-            .ask(&request, async |mut exchange| exchange.line().await)
-            .await?;
+        let read = async |mut exchange: Exchange<'_>| exchange.line().await;
+        let reply = match self.ask(&request, read).await {
+            None if self.reconnects().await => {
+                self.world.history.borrow_mut().resend(number);
+                self.ask(&request, read).await?
+            }
+            reply => reply?,
+        };
         let is_acknowledged = successes.contains(&reply.as_str());
         match is_acknowledged {
             true => self.world.history.borrow_mut().acknowledge(number),

@@ -457,7 +457,7 @@ impl Faults {
         let links = self.links.borrow();
         // Without a coordinator, a server counts as down if a poll of it outlasts the read lease.
         let works = |link| match links.get(&link).and_then(|faults| faults.last()) {
-            Some(Link::Holds | Link::Refuses) => false,
+            Some(Link::Holds | Link::Refuses | Link::HoldsOver(_)) => false,
             Some(Link::Slow(delay)) => self.world.cluster.keeper().is_some() || *delay * 2 < READ_LEASE,
             _ => true,
         };

@@ -2,7 +2,7 @@
 //!
 //! A value is **old** if its write had settled before another write began, and that write was acknowledged before
 //! the read began. A write settles when it is answered, even with an error, or when somebody reads its value. A
-//! write that was never answered may land at any time.
+//! write that was never answered may land at any time. So may the first attempt of one that was sent again.
 //!
 //! A set that the router drops as late is acknowledged and deletes its key, so it replaces older values like any
 //! other. A dropped add is refused.
@@ -28,6 +28,7 @@ pub(super) struct Write {
     pub began: Moment,
     pub answered: Option<Moment>,
     is_acknowledged: bool,
+    is_resent: bool,
     first_read: Option<Moment>,
 }
 
@@ -75,9 +76,14 @@ impl History {
             began,
             answered: None,
             is_acknowledged: false,
+            is_resent: false,
             first_read: None,
         });
         self.writes.len() - 1
+    }
+
+    pub(super) fn resend(&mut self, write: usize) {
+        self.writes[write].is_resent = true;
     }
 
     pub(super) fn refuse(&mut self, write: usize) {
@@ -104,7 +110,7 @@ impl History {
         began: Moment,
     ) -> Result<(), String> {
         let now = self.now();
-        let found = String::from_utf8_lossy(found);
+        let found = String::from_utf8_lossy(found.trim_ascii_end());
         let number = found
             .strip_prefix(key)
             .and_then(|rest| rest.strip_prefix('=')?.parse::<usize>().ok());
@@ -120,6 +126,7 @@ impl History {
         let acknowledged = self.acknowledged.get(key).into_iter().flatten();
         let mut acknowledged = acknowledged.map(|number| &self.writes[*number]);
         if let Some(newer) = acknowledged.find(|newer| newer.began > settled && newer.answered < Some(began))
+            && !value.is_resent
         {
             self.old_reads.push(OldRead {
                 router,
@@ -175,10 +182,12 @@ impl fmt::Display for OldRead {
 fn a_value_is_old_only_if_its_write_had_settled_before_the_newer_one_began() {
     // Each letter is one step of a test case. `w` begins the write of the value, `a` acknowledges it, and `e`
     // refuses it. `d` and `D` begin and acknowledge a delete. `r` begins a read, and `R` finds the value.
+    // `s` sends the write of the value again.
     for (story, is_old) in [
         ("wadDrR", true),
         ("wedDrR", true),
         ("wrRdDrR", true),
+        ("wsadDrR", false),
         ("wdDrR", false),
         ("wdaDrR", false),
         ("wadrDR", false),
@@ -194,6 +203,7 @@ fn a_value_is_old_only_if_its_write_had_settled_before_the_newer_one_began() {
                 match step {
                     'w' => set = history.begin_write("k", "set", 0),
                     'a' => history.acknowledge(set),
+                    's' => history.resend(set),
                     'e' => history.refuse(set),
                     'd' => delete = history.begin_write("k", "delete", 0),
                     'D' => history.acknowledge(delete),

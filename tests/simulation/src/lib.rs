@@ -26,6 +26,7 @@ mod roles;
 mod rules;
 
 mod cache_server;
+mod strict_plan;
 
 mod link;
 
@@ -54,6 +55,7 @@ mod client;
 
 mod commands;
 mod editors;
+mod idle_sessions;
 mod load;
 mod users;
 
@@ -87,3 +89,4 @@ mod too_old;
 mod members;
 mod missing_rules;
 mod outages;
+mod strict_simulation;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use admin_api::member::{Member, Server};
 use async_trait::async_trait;
-use cache_node::simulated::Saved;
+use cache_node::simulated::{Saved, Snapshot};
 use decisions::membership::Interfaces;
 use host::simulation::{Machine, connect};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ pub(super) struct MemberStart {
     pub server: CacheServer,
     /// The items in shared memory.
     pub items: Option<Saved>,
+    /// The server that this one goes on from, as if it had not stopped.
+    pub snapshot: Option<Snapshot>,
     /// Whether the member runs with `--dial-own-server`.
     pub dials: bool,
 }
@@ -109,7 +111,9 @@ impl MemberStart {
                     SavedItems::Flush => None,
                 };
                 let started = |server: &_| neighbour.note_start(server);
-                self.server.beside_router(SERVER_PORT, items, started).await;
+                self.server
+                    .beside_router(SERVER_PORT, items, self.snapshot, started)
+                    .await;
             }
         });
         identity.open(Some(Box::new(|saved| {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cache_node::simulated::Saved;
+use cache_node::simulated::{Saved, Snapshot};
 use futures_util::future::join_all;
 use host::simulation::{Dice, DiskImage, Link, Machine, elapsed, fingerprint};
 use tokio::time::sleep;
@@ -165,20 +165,41 @@ impl Site {
     }
 
     pub(super) fn boot(&self, address: usize, host: Host) {
+        self.boot_with(address, host, CacheServer::new(&self.world.stages), None);
+    }
+
+    fn boot_with(&self, address: usize, host: Host, server: CacheServer, snapshot: Option<Snapshot>) {
         self.set_name(&host.name, Some(address));
         self.machine(address).set_disk_image(host.disk.clone());
-        let server = CacheServer::new(&self.world.stages);
         let start = MemberStart {
             name: host.name.clone(),
             join: host.join.clone(),
             dns: Dns::clone(&self.dns),
             server: server.clone(),
             items: host.items.clone(),
+            snapshot,
             dials: self.dials,
         };
         self.world.routers[address].frozen_until.set(elapsed());
         self.world.start_router(address, Some(start));
         self.running.borrow_mut().insert(address, (host, server));
+    }
+
+    /// Takes a snapshot of a machine with its memory, and returns what reverts it. No write may be under way.
+    ///
+    /// Until the revert, a double stands in for the member. Its server goes on unchanged, and its router starts from the disk.
+    pub(super) fn take_snapshot(&self, address: usize) -> impl FnOnce() {
+        let machine = self.machine(address);
+        let (mut host, server) = self.running.borrow()[&address].clone();
+        let process = self.world.routers[address].process.borrow().clone();
+        let snapshot = machine.take_snapshot();
+        host.disk = machine.disk_image();
+        self.boot_with(address, host.clone(), server.double(), server.snapshot());
+        move || {
+            snapshot.revert();
+            self.world.routers[address].process.replace(process);
+            self.running.borrow_mut().insert(address, (host, server));
+        }
     }
 
     /// Only an orderly stop leaves the items.
@@ -284,7 +305,9 @@ impl Site {
         };
         let rivals = async || super::story::two_coordinators(world);
         eventually(world, Broken::NoRest, SYNC_MAX, async || {
-            present.iter().find_map(unrest)
+            present
+                .iter()
+                .find_map(|member| self.machine(member.0).inspect(|| unrest(member)))
         })
         .await
             && eventually(world, Broken::TwoCoordinators, NOTICE_MAX, rivals).await
@@ -295,7 +318,8 @@ impl Site {
             .world
             .running(address)
             .and_then(|running| running.shared.role.clone());
-        role.is_some_and(|role| role.report().is_coordinator())
+        self.machine(address)
+            .inspect(|| role.is_some_and(|role| role.report().is_coordinator()))
     }
 
     pub(super) async fn cut(

@@ -16,6 +16,26 @@ pub(super) struct OutagePlan {
     pub latency_max_ms: u64,
     pub victim: Victim,
     pub outage: Outage,
+    pub clients: Clients,
+    pub standard: Standard,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Clients {
+    /// They wait for each reply, and their values are small.
+    Patient,
+    /// As Ruby's Dalli does by default, they hang up after 1 s, and send the request once more 0.1 s later. Their
+    /// sessions have 2 KB.
+    Dalli,
+}
+
+/// What a run is judged by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standard {
+    /// The limits in the manual excuse harms.
+    Documented,
+    /// A request may fail or miss, but no fault excuses a wrong reply or a lost session.
+    Strict,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +58,28 @@ pub(super) enum Outage {
     },
     /// Its service stops a moment after those of all others, and starts again well after them.
     LastToStop,
+    /// Only its links to and from one other machine fail.
+    BrokenLink {
+        links: (Link, Link),
+        lasts: Duration,
+    },
+    /// The links between its half of the machines and the other half fail.
+    Halves {
+        links: (Link, Link),
+        lasts: Duration,
+    },
+    /// It pauses together with another machine.
+    TwoStall {
+        lasts: Duration,
+    },
+    /// Its virtual machine is suspended, so its clocks stop too.
+    Suspension {
+        lasts: Duration,
+    },
+    /// Its virtual machine returns to a snapshot with memory, which was taken before the clients began.
+    Revert {
+        after: Duration,
+    },
 }
 
 impl OutagePlan {
@@ -80,6 +122,8 @@ impl OutagePlan {
             latency_max_ms: dice.pick(&[1, 3, 3]),
             victim: dice.pick(&[Victim::Coordinator, other]),
             outage,
+            clients: Clients::Patient,
+            standard: Standard::Documented,
         }
     }
 }

@@ -3,16 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::mpsc::channel;
 use std::{env, fs};
 
-use host::simulation::Setup;
-
 use super::outage_plan::OutagePlan;
-use super::outage_story;
-use super::runner::{Runner, side_by_side};
+use super::outage_story::run;
+use super::runner::side_by_side;
 use super::stages::Reach;
-use super::story::Verdict;
 use super::tests::{passes, seeds_or};
 use super::trace::{PRINT, with_logs};
 use super::users::Limit;
@@ -21,18 +17,6 @@ use super::users::Limit;
 const RULE_PLANS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rule_plans/outages.txt");
 /// How many timings of a rule's plan are tried. A change of the code seldom does more than shift them.
 const TIMINGS: u64 = 100;
-
-fn run(plan: &OutagePlan, without: Option<String>, prints_traffic: bool) -> (Verdict, BTreeMap<Limit, u64>) {
-    let setup = Setup {
-        seed: plan.seed,
-        latency_max_ms: plan.latency_max_ms,
-        without,
-        trace: prints_traffic.then_some(PRINT),
-    };
-    let (sender, excuses) = channel();
-    let verdict = Runner::tell(setup, outage_story::tell(plan.clone(), sender));
-    (verdict, excuses.try_recv().unwrap_or_default())
-}
 
 fn check_seeds(seeds: Range<u64>) {
     let trace = env::var("TRACE").ok().filter(|_| seeds.clone().count() == 1);

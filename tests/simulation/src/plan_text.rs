@@ -179,7 +179,7 @@ enums! {
     End: Orderly, Kill, KillAfter(usize), PowerFailure;
     Directory: Same, Empty, Older, Copied;
     DiskState: Fine, Slow(Duration), Full;
-    Link: Open, Slow(Duration), Holds, Refuses;
+    Link: Open, Slow(Duration), Holds, Refuses, HoldsOver(usize);
     Direction: ToServer, ToClient;
     Request: Flush, Delete, Set, Claims;
     Way: Api, ApiWithForce, ApiTwice, File;

@@ -9,6 +9,7 @@ use host::simulation::{Dice, elapsed};
 use tokio::time::sleep;
 
 use super::client::{Client, Write};
+use super::outage_plan::{Clients, OutagePlan, Standard};
 use super::world::{Broken, World};
 
 const SESSIONS: usize = 16;
@@ -30,6 +31,14 @@ pub(super) enum Limit {
     PausedWrite,
     /// Two members, or a stop of all, are no fault of one machine of three.
     NoMajority,
+    /// A delete that was sent again can take effect twice, as on memcached.
+    ResentDelete,
+}
+
+impl Limit {
+    fn excuses_under(self, standard: Standard) -> bool {
+        standard == Standard::Documented || matches!(self, Self::FailedDelete | Self::ResentDelete)
+    }
 }
 
 #[derive(Clone)]
@@ -58,6 +67,10 @@ pub(super) struct Users {
     world: Rc<World>,
     /// The router of the machine that fails.
     pub victim: usize,
+    clients: Clients,
+    standard: Standard,
+    /// Whether the clients of the other machines must not time out.
+    pub forbids_timeouts: Cell<bool>,
     pub are_working: Cell<bool>,
     /// Whether gets at the victim may miss, because its outage outlasts their wait.
     pub may_victim_miss: Cell<bool>,
@@ -78,10 +91,13 @@ pub(super) struct Users {
 }
 
 impl Users {
-    pub(super) fn new(world: &Rc<World>, victim: usize) -> Rc<Self> {
+    pub(super) fn new(world: &Rc<World>, victim: usize, plan: &OutagePlan) -> Rc<Self> {
         let users = Self {
             world: Rc::clone(world),
             victim,
+            clients: plan.clients,
+            standard: plan.standard,
+            forbids_timeouts: Cell::new(false),
             are_working: Cell::new(true),
             may_victim_miss: Cell::new(false),
             cut_ends_at: Cell::default(),
@@ -136,7 +152,9 @@ impl Users {
     }
 
     fn excuse(&self, key: &str, limit: Limit) {
-        self.excused.borrow_mut().insert(key.to_owned(), limit);
+        if limit.excuses_under(self.standard) {
+            self.excused.borrow_mut().insert(key.to_owned(), limit);
+        }
     }
 
     /// Call this when the victim is paused.
@@ -147,7 +165,7 @@ impl Users {
     }
 
     fn harm(&self, broken: Broken, key: &str, what: &str) {
-        let limit = if self.lack_majority.get() {
+        let limit = if self.lack_majority.get() && Limit::NoMajority.excuses_under(self.standard) {
             Some(Limit::NoMajority)
         } else {
             self.excused.borrow().get(key).copied()
@@ -160,7 +178,7 @@ impl Users {
 
     /// Runs the client with this `number` at `router`.
     pub(super) async fn work(self: Rc<Self>, number: usize, router: usize, mut dice: Dice) {
-        let mut client = Client::new(&self.world, router);
+        let mut client = Client::of_kind(&self.world, router, self.clients);
         while self.are_working.get() {
             sleep(Duration::from_millis(1) + dice.millis_up_to(60)).await;
             if !client.is_connected().await {
@@ -179,12 +197,16 @@ impl Users {
                     self.visit(&mut client, place, write).await;
                 }
             }
+            if client.timeouts > 0 && router != self.victim && self.forbids_timeouts.get() {
+                let what = format!("a client of router {router} has timed out");
+                self.world.fail(Broken::SlowWrites, what);
+            }
         }
     }
 
     /// Runs a client at the victim that only reads, because the others soon wait for their writes in an outage.
     pub(super) async fn read(self: Rc<Self>, mut dice: Dice) {
-        let mut client = Client::new(&self.world, self.victim);
+        let mut client = Client::of_kind(&self.world, self.victim, self.clients);
         while self.are_working.get() {
             sleep(Duration::from_millis(1) + dice.millis_up_to(60)).await;
             self.visit(&mut client, dice.below(SESSIONS), None).await;
@@ -202,7 +224,9 @@ impl Users {
         let key = &before.key;
         let began = elapsed();
         let found = client.get("get", std::slice::from_ref(key)).await;
-        let may_miss = before.is_in_doubt || client.router == self.victim && self.may_victim_miss.get();
+        let may_miss = self.standard == Standard::Strict
+            || before.is_in_doubt
+            || client.router == self.victim && self.may_victim_miss.get();
         if before.is_stored && !may_miss && found.is_some_and(|found| found.is_empty()) {
             let what = format!("has missed at router {}, asked at {began:?}", client.router);
             self.harm(Broken::NoService, key, &what);
@@ -210,7 +234,11 @@ impl Users {
         if let Some(write) = write
             && client.is_connected().await
         {
+            let resends = client.resends;
             let is_done = client.write(write, key).await == Some(true);
+            if write == Write::Delete && client.resends > resends {
+                self.excuse(key, Limit::ResentDelete);
+            }
             let session = &mut self.sessions.borrow_mut()[place];
             match (write, is_done) {
                 (Write::Delete, true) => session.is_stored = false,
@@ -232,13 +260,17 @@ impl Users {
         self.sessions.borrow_mut()[place].is_busy = false;
     }
 
-    /// Sends a write of a lock or a counter, and returns the reply.
-    async fn ask(&self, client: &mut Client, key: &str, request: String) -> String {
+    /// Sends a write of a lock or a counter, and returns the reply. Calls `resend` before it sends it again.
+    async fn ask(&self, client: &mut Client, key: &str, request: String, resend: impl FnOnce()) -> String {
         let is_victim = client.router == self.victim;
         if is_victim {
             self.victims_writes.borrow_mut().push(key.to_owned());
         }
-        let reply = client.lines(&request, |_| true).await;
+        let mut reply = client.lines(&request, |_| true).await;
+        if reply.is_none() && client.reconnects().await {
+            resend();
+            reply = client.lines(&request, |_| true).await;
+        }
         let mut writes = self.victims_writes.borrow_mut();
         if is_victim && let Some(place) = writes.iter().position(|written| written == key) {
             writes.remove(place);
@@ -247,6 +279,7 @@ impl Users {
     }
 
     /// Tries to take a lock, or releases it. A lock whose request has failed is not used again.
+    /// Nor is one whose request is sent again, because the second attempt can meet the first, or free the next holder's lock.
     async fn use_lock(&self, client: &mut Client, number: usize, place: usize) {
         let key = self.locks.borrow()[place].key.clone();
         let is_holder = (self.locks.borrow_mut()[place].holder)
@@ -258,14 +291,20 @@ impl Users {
             format!("add {key} 0 0 1\r\nx\r\n")
         };
         let began = elapsed();
-        let reply = self.ask(client, &key, request).await;
+        let retire = || {
+            let lock = &mut self.locks.borrow_mut()[place];
+            if lock.key == key {
+                *lock = self.new_lock();
+            }
+        };
+        let reply = self.ask(client, &key, request, retire).await;
         let was_cut_off = client.router == self.victim && began < self.cut_ends_at.get();
         let lock = &mut self.locks.borrow_mut()[place];
         match reply.as_str() {
             _ if lock.key != key => {}
             "DELETED" | "NOT_STORED" => {}
             "STORED" if lock.holder.is_none() => lock.holder = Some(number),
-            "NOT_FOUND" if was_cut_off => {
+            "NOT_FOUND" if was_cut_off && Limit::SavedDelete.excuses_under(self.standard) => {
                 *self.excuses.borrow_mut().entry(Limit::SavedDelete).or_default() += 1;
             }
             "STORED" | "NOT_FOUND" => {
@@ -289,14 +328,20 @@ impl Users {
         let Some(highest) = highest else {
             let mut counter = self.new_counter();
             let request = format!("add {} 0 0 1\r\n0\r\n", counter.key);
-            if self.ask(client, &counter.key, request).await == "STORED" {
+            if self.ask(client, &counter.key, request, || {}).await == "STORED" {
                 counter.results = Some(BTreeSet::from([0]));
                 self.counters.borrow_mut()[place] = counter;
             }
             return;
         };
-        self.counters.borrow_mut()[place].sent += 1;
-        let reply = self.ask(client, &key, format!("incr {key} 1\r\n")).await;
+        let note_sent = || {
+            let counter = &mut self.counters.borrow_mut()[place];
+            counter.sent += u64::from(counter.key == key);
+        };
+        note_sent();
+        let reply = self
+            .ask(client, &key, format!("incr {key} 1\r\n"), note_sent)
+            .await;
         let counter = &mut self.counters.borrow_mut()[place];
         let (Some(results), true) = (&mut counter.results, counter.key == key) else {
             return;
