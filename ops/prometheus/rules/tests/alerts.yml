@@ -438,7 +438,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, cluster: main }
             exp_annotations:
-              summary: "20 requests per second of main get no answer from a server."
+              summary: "20 requests per second of main fail."
               description: "This is more than 1 % of the requests. Clients see misses for gets and errors for writes."
               runbook_url: "ops/runbook/RequestsFail.md"
 

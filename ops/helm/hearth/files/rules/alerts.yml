@@ -144,7 +144,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanize }} requests per second of {{ $labels.cluster }} get no answer from a server."
+          summary: "{{ $value | humanize }} requests per second of {{ $labels.cluster }} fail."
           description: "This is more than 1 % of the requests. Clients see misses for gets and errors for writes."
           runbook_url: ops/runbook/RequestsFail.md
       - alert: ServerOverloaded
