@@ -32,7 +32,7 @@ const PLAIN_EVERY: Duration = Duration::from_secs(1);
 const WIDTH: usize = 80;
 const STAMP_WIDTH: usize = 10;
 /// Number of samples in the hit rate sparkline.
-const LINE_MOMENTS: usize = 40;
+const LINE_MOMENTS: usize = 30;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -208,10 +208,14 @@ impl Observer for Live {
         match self.view {
             Show::Auto => {
                 self.bar.set_prefix(format!("{state}   {}", progress.phase));
+                let forecast = progress
+                    .predicted
+                    .map(|rate| format!(" (forecast {:.0} %)", 100.0 * rate));
                 self.bar.set_message(format!(
-                    "{} {}\n{} database reads/s, {} of {} servers, {} failed requests",
+                    "{} {}{}\n{} database reads/s, {} of {} servers, {} failed requests",
                     line(&rates),
                     hit_rates(progress),
+                    forecast.unwrap_or_default(),
                     whole(progress.backend_rate),
                     progress.nodes_up,
                     progress.nodes,
@@ -261,14 +265,15 @@ impl Drop for Live {
     }
 }
 
+/// The phase's hit rate as the report has it, and that of the moment. The latter rests on few reads, so it has no decimals.
 fn hit_rates(progress: &Progress) -> String {
-    let forecast = progress
-        .predicted
-        .map(|rate| format!(" (forecast {})", percent(Some(rate))));
+    let now = progress
+        .hit_rate
+        .map(|rate| format!(", now {:.0} %", 100.0 * rate));
     format!(
         "hit rate {}{}",
-        percent(progress.hit_rate),
-        forecast.unwrap_or_default()
+        percent(progress.phase_hit_rate),
+        now.unwrap_or_default()
     )
 }
 
@@ -374,12 +379,23 @@ mod tests {
     }
 
     #[test]
+    fn the_progress_line_has_the_hit_rate_of_the_phase_and_names_that_of_the_moment() {
+        let progress = Progress {
+            phase_hit_rate: Some(0.801),
+            hit_rate: Some(0.733),
+            ..Progress::default()
+        };
+        let text = plain(&progress, "OK");
+        assert!(text.contains("hit rate 80.1 %, now 73 %"), "{text}");
+    }
+
+    #[test]
     fn progress_fits_a_terminal() {
         let progress = Progress {
             elapsed: Duration::from_secs(40_000),
             phase: "a-phase-with-a-very-long-name".to_owned(),
             hit_rate: Some(1.0),
-            predicted: Some(1.0),
+            phase_hit_rate: Some(1.0),
             failed: 123_456_789,
             ..Progress::default()
         };

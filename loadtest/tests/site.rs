@@ -134,3 +134,45 @@ fn a_new_prefix_costs_one_read_for_each_key_and_the_reports_are_private() {
         assert_eq!(mode & 0o077, 0, "{name}");
     }
 }
+
+#[test]
+fn a_figure_has_one_value_for_each_named_period_in_all_reports() {
+    let scenario = r#"
+        workload = { keys = 1000, popularity = "uniform" }
+        load = { mode = "closed", connections = 1, timeout = "30s" }
+        backend = { latency = "fixed:0ms", timeout = "30s" }
+        workloads.crawler = { kind = "scan", rate = 1000, keys = 1e6 }
+        phase = [
+            { name = "fill", kind = "warmup", requests = 500 },
+            { name = "early", kind = "measure", requests = 200 },
+            { name = "late", kind = "measure", requests = 200 },
+        ]
+        threshold = [{ expr = "late.hit_rate > 99%", why = "The database is small" }]"#;
+    let run = Run::of("", scenario, &[]);
+    let text = |name| {
+        let text = std::fs::read_to_string(run.file(name)).expect(name);
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    };
+    let figures = &run.json["measured"];
+    let [measured, all] =
+        ["measured_phases", "run"].map(|period| &figures[period]["totals"]["backend_reads"]);
+    assert!(measured.as_u64() < all.as_u64(), "{figures}");
+    for (name, words) in [
+        ("summary.txt", "Measured phases Whole run Hit rate".to_owned()),
+        ("summary.txt", format!("Database reads {measured} {all} ")),
+        ("summary.md", "| Whole run | Measured phases |".to_owned()),
+        ("summary.md", format!("| Database reads | {all} | {measured} |")),
+        ("report.html", "Measured phases".to_owned()),
+        ("junit.xml", "<failure message=\"measured ".to_owned()),
+        (
+            "junit.xml",
+            "expected above 99.0 %. The database is small".to_owned(),
+        ),
+    ] {
+        assert!(text(name).contains(&words), "{words}: {}", text(name));
+    }
+    let crawler = &figures["workloads"][0];
+    let phases = crawler["phases"].as_array().expect("phases").iter();
+    let misses: Option<u64> = phases.map(|phase| phase["totals"]["misses"].as_u64()).sum();
+    assert_eq!(crawler["run"]["totals"]["misses"].as_u64(), misses);
+}

@@ -6,7 +6,7 @@
 
 use service::number;
 
-use super::outcome::{After, EventSummary, Figures, Outcome, Span, ratio};
+use super::outcome::{After, EventSummary, Figures, MEASURED_PHASES, Outcome, Span, ratio};
 use super::workloads::Kind;
 
 /// The unit of a metric.
@@ -118,6 +118,8 @@ impl<'a> View<'a> {
             .filter(|event| event.after != After::default());
         let (span, event) = if let Some((workload, phase)) = figures.workload_of(phase) {
             (workload.span(phase)?, None)
+        } else if phase == MEASURED_PHASES {
+            (figures.measured_phases.as_ref()?, None)
         } else if phase.is_empty() {
             let first = events.next();
             let only = if events.next().is_none() { first } else { None };

@@ -86,19 +86,18 @@ impl Outcome {
         }
     }
 
-    /// Gives `run.json` the recoveries that reports and thresholds have.
-    pub(crate) fn store_recoveries(&mut self) {
+    /// Gives `run.json` the derived figures that reports and thresholds have: recoveries, and sums of the measured phases.
+    pub(crate) fn store_derived(&mut self) {
         let figures = [
             Some(&mut self.measured),
             self.predicted.as_mut(),
             self.protected.as_mut(),
         ];
-        for event in figures
-            .into_iter()
-            .flatten()
-            .flat_map(|figures| &mut figures.events)
-        {
-            event.after.recovery = event.recovery();
+        for figures in figures.into_iter().flatten() {
+            for event in &mut figures.events {
+                event.after.recovery = event.recovery();
+            }
+            figures.sum_measured_phases();
         }
     }
 
@@ -116,6 +115,9 @@ impl Outcome {
 #[serde(default)]
 pub(crate) struct Figures {
     pub run: Span,
+    /// The sum of the [measured phases](Self::measured_phases). `None` if they are the whole run, and until its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub measured_phases: Option<Span>,
     /// The results of each phase, in the order the phases ran.
     pub phases: Vec<Span>,
     /// The results of each event, in the order the events fired.
@@ -159,26 +161,31 @@ impl Figures {
             .unwrap_or(self.measured_totals().misses as f64)
     }
 
-    /// The gets, hits, misses, failures and database reads of the measured phases, or of the whole run if it has only a
-    /// warm-up.
+    /// The totals of the measured phases, or of the whole run if it has only a warm-up.
     #[must_use]
     pub(crate) fn measured_totals(&self) -> Totals {
-        let sum = self
-            .measured_phases()
-            .map(|phase| phase.totals)
-            .reduce(|mut sum, totals| {
-                sum.gets += totals.gets;
-                sum.hits += totals.hits;
-                sum.misses += totals.misses;
-                sum.errors += totals.errors;
-                sum.timeouts += totals.timeouts;
-                sum.backend_reads += totals.backend_reads;
-                sum.misses_by_reason.add(&totals.misses_by_reason);
-                sum
-            });
-        sum.unwrap_or(self.run.totals)
+        let totals = self.measured_phases().map(|phase| phase.totals);
+        totals.reduce(Totals::plus).unwrap_or(self.run.totals)
+    }
+
+    fn sum_measured_phases(&mut self) {
+        if self.measured_totals().gets >= self.run.totals.gets {
+            return;
+        }
+        let names = Vec::from_iter(self.measured_phases().map(|phase| phase.name.clone()));
+        let sum = |phases: &[Span]| {
+            let measured = phases.iter().filter(|phase| names.contains(&phase.name));
+            measured.cloned().reduce(Span::plus)
+        };
+        self.measured_phases = sum(&self.phases);
+        for workload in &mut self.workloads {
+            workload.measured_phases = sum(&workload.phases);
+        }
     }
 }
+
+/// Stands for the sum of the measured phases wherever a phase is named.
+pub(crate) const MEASURED_PHASES: &str = "(measured phases)";
 
 /// A piece of advice for the report, with the simulated database reads before and after following it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -217,6 +224,26 @@ pub(crate) struct Span {
     pub lag: Percentiles,
     #[serde(skip_serializing_if = "Checks::is_empty")]
     pub checks: Checks,
+}
+
+impl Span {
+    /// Adds a later phase. The sum has no name, and no percentiles, which cannot be added up.
+    fn plus(mut self, later: Self) -> Self {
+        let extreme = |one: Option<f64>, other, choose: fn(f64, f64) -> f64| {
+            one.into_iter().chain(other).reduce(choose)
+        };
+        self.checks.add(&later.checks);
+        Self {
+            start_seconds: self.start_seconds,
+            end_seconds: later.end_seconds,
+            totals: self.totals.plus(later.totals),
+            hit_rate_min: extreme(self.hit_rate_min, later.hit_rate_min, f64::min),
+            hit_rate_max: extreme(self.hit_rate_max, later.hit_rate_max, f64::max),
+            backend_peak: extreme(self.backend_peak, later.backend_peak, f64::max),
+            checks: self.checks,
+            ..Self::default()
+        }
+    }
 }
 
 /// Summary of a latency histogram, in microseconds.
@@ -273,6 +300,32 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    fn plus(mut self, other: Self) -> Self {
+        self.misses_by_reason.add(&other.misses_by_reason);
+        Self {
+            offered: self.offered + other.offered,
+            done: self.done + other.done,
+            gets: self.gets + other.gets,
+            hits: self.hits + other.hits,
+            misses: self.misses + other.misses,
+            sets: self.sets + other.sets,
+            deletes: self.deletes + other.deletes,
+            fills: self.fills + other.fills,
+            fill_errors: self.fill_errors + other.fill_errors,
+            errors: self.errors + other.errors,
+            timeouts: self.timeouts + other.timeouts,
+            abandoned_writes: self.abandoned_writes + other.abandoned_writes,
+            dropped: self.dropped + other.dropped,
+            backend_reads: self.backend_reads + other.backend_reads,
+            backend_failed: self.backend_failed + other.backend_failed,
+            verified: self.verified + other.verified,
+            mismatches: self.mismatches + other.mismatches,
+            stale_reads: self.stale_reads + other.stale_reads,
+            lost_deletes: self.lost_deletes + other.lost_deletes,
+            misses_by_reason: self.misses_by_reason,
+        }
+    }
+
     /// Returns hits divided by hits, misses and failed gets. Returns `None` if no get has ended.
     #[must_use]
     pub(crate) fn hit_rate(&self) -> Option<f64> {
@@ -625,8 +678,10 @@ pub(crate) enum ThresholdEnd {
 pub(crate) struct WorkloadFigures {
     pub name: String,
     pub kind: Kind,
-    /// Its gets, hits and misses leave out the warm-up.
     pub run: Span,
+    /// As in [`Figures`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured_phases: Option<Span>,
     pub phases: Vec<Span>,
 }
 
@@ -635,6 +690,7 @@ impl WorkloadFigures {
     pub(crate) fn span(&self, phase: &str) -> Option<&Span> {
         match phase {
             "" => Some(&self.run),
+            MEASURED_PHASES => self.measured_phases.as_ref(),
             _ => self.phases.iter().find(|span| span.name == phase),
         }
     }
@@ -682,7 +738,7 @@ mod tests {
         };
         let mut outcome = Outcome::default();
         outcome.measured.events.push(event);
-        outcome.store_recoveries();
+        outcome.store_derived();
         assert_eq!(outcome.measured.events[0].after.recovery.seconds(), Some(0.0));
     }
 }

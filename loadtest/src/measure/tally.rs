@@ -43,14 +43,6 @@ impl Tally {
         change(&mut self.phase.span.totals);
     }
 
-    /// Like [`Tally::count`], for the counts of the hit rate. That of a whole run leaves out the warm-up.
-    pub(crate) fn count_read(&mut self, change: impl Fn(&mut Totals)) {
-        if self.phase.span.kind != "warmup" {
-            change(&mut self.run.span.totals);
-        }
-        change(&mut self.phase.span.totals);
-    }
-
     pub(crate) fn check(&mut self, change: impl Fn(&mut Checks)) {
         change(&mut self.run.span.checks);
         change(&mut self.phase.span.checks);
@@ -68,6 +60,7 @@ impl Tally {
             name: name.to_owned(),
             kind,
             run: self.run.so_far(),
+            measured_phases: None,
             phases,
         }
     }

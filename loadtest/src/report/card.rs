@@ -1,4 +1,4 @@
-//! The end card, which is a run's report for an 80-column terminal: the headline, the thresholds, one table of
+//! The end card, which is a run's report for an 80-column terminal: the headline, the thresholds, the tables of
 //! figures, the advice and the verdict.
 
 use service::number::{count, percent, seconds};
@@ -8,7 +8,7 @@ use super::answers::{QUESTIONS, headline};
 use super::change::{self, Dip};
 use super::expectations::{Expectation, Expectations};
 use super::notes::notes;
-use super::spans::{of_changes, read};
+use super::spans::{cell, heading, measured_period, of_changes, of_scope};
 use super::table::{Cell, Row, Table, wrapped};
 use super::verdict::Verdict;
 use super::workloads;
@@ -17,7 +17,7 @@ use crate::measure::outcome::ThresholdEnd;
 use crate::measure::result::RunResult;
 
 const WIDTH: usize = 80;
-/// The metrics of the whole run that the table always shows, and those that it shows unless they are 0.
+/// The metrics of the run that its table always shows, and those that it shows unless they are 0.
 const OF_RUN: [&str; 3] = ["hit_rate", "backend.reads", "backend.peak"];
 const UNLESS_ZERO: [&str; 6] = [
     "backend.failed",
@@ -43,7 +43,8 @@ pub(crate) fn text(outcome: &RunResult) -> String {
         lines(&format!("{simulated}{}{}", headline(outcome), fall(outcome)), ""),
         Expectations::of(outcome).rows.iter().map(threshold).collect(),
         figures(outcome),
-        workloads::side_by_side(outcome).text(WIDTH),
+        figures_of_changes(outcome),
+        figures_of_workloads(outcome),
         sentences,
         facts(outcome),
     ];
@@ -118,38 +119,59 @@ fn of_change(outcome: &RunResult) -> Vec<&'static str> {
     names
 }
 
-/// Formats the main figures of the run and of its first changes as one table. Several changes get a column each.
+/// Formats the main figures of the run. If the measured phases are only a part of it, each period has a column.
 fn figures(outcome: &RunResult) -> String {
+    let periods = Vec::from_iter(measured_period(outcome).into_iter().chain([""]));
+    let rows = OF_RUN.iter().chain(&UNLESS_ZERO).filter_map(|name| {
+        let metric = find(name)?;
+        of_scope(outcome, "", metric).filter(|value| *value != 0.0 || OF_RUN.contains(name))?;
+        let cells = periods
+            .iter()
+            .map(|period| cell(metric, of_scope(outcome, period, metric), None));
+        Some(Row::of(metric, cells.collect(), false))
+    });
+    let table = Table {
+        rows: rows.collect(),
+        columns: match &periods[..] {
+            [_] => vec![String::new()],
+            _ => periods.iter().map(|period| heading(period)).collect(),
+        },
+    };
+    table.text(WIDTH).trim_start_matches('\n').to_owned()
+}
+
+fn figures_of_workloads(outcome: &RunResult) -> String {
+    match workloads::side_by_side(outcome).text(WIDTH) {
+        table if table.is_empty() => table,
+        table => format!("Workloads in the whole run\n{table}"),
+    }
+}
+
+/// Formats the figures of the first changes. Several changes get a column each.
+fn figures_of_changes(outcome: &RunResult) -> String {
     let changes = of_changes(outcome);
     let names = of_change(outcome);
     let all = changes.columns.len();
-    let shown = changes.columns.len().min(CHANGES_MAX);
+    let shown = all.min(CHANGES_MAX);
     let mut table = Table::default();
     let mut legend = String::new();
-    table.columns.push(if all > 1 { "run" } else { "" }.to_owned());
-    if all > 1 {
+    if all == 1 {
+        table.columns.push(String::new());
+    } else {
         for (number, what) in (1..).zip(&changes.columns[..shown]) {
             table.columns.push(format!("change {number}"));
             legend += &lines(&format!("Change {number}: {what}."), "");
         }
     }
-    let width = table.columns.len();
-    let of_run = OF_RUN.iter().chain(&UNLESS_ZERO).filter_map(|name| {
-        let metric = find(name).filter(|metric| !(outcome.simulated && metric.needs_real_servers()))?;
-        let value = read(outcome, "", metric).filter(|value| *value != 0.0 || OF_RUN.contains(name))?;
-        let mut cells = vec![Cell::default(); width];
-        cells[0].text = metric.unit.text(value);
-        Some(Row::of(metric, cells, false))
-    });
-    table.rows.extend(of_run);
     for mut row in changes
         .rows
         .into_iter()
         .filter(|row| names.contains(&row.name.as_str()))
     {
-        let cells = row.cells[..shown].iter().map(|cell| Cell::new(&cell.text));
-        let blank = std::iter::repeat_n(Cell::default(), width - shown);
-        row.cells = blank.chain(cells).collect();
+        row.cells = row.cells[..shown]
+            .iter()
+            .map(|cell| Cell::new(&cell.text))
+            .collect();
         row.is_quiet = false;
         table.rows.push(row);
     }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::answers::{answers, headline};
-use super::expectations::Expectations;
+use super::expectations::{Expectation, Expectations};
 use super::notes::notes;
 use super::spans::{of_changes, of_phases};
 use super::verdict::Verdict;
@@ -84,12 +84,8 @@ pub(super) fn junit(outcome: &RunResult) -> String {
         ThresholdEnd::Failed
     };
     let mut cases = vec![case("the run is sound", soundness, &headline(outcome))];
-    cases.extend(
-        outcome
-            .thresholds
-            .iter()
-            .map(|threshold| case(&threshold.expr, threshold.end, &threshold.detail)),
-    );
+    let rows = Expectations::of(outcome).rows;
+    cases.extend(rows.iter().map(|row| case(row.expr, row.end, &message(row))));
     let with = |end: ThresholdEnd| {
         outcome
             .thresholds
@@ -106,6 +102,18 @@ pub(super) fn junit(outcome: &RunResult) -> String {
         outcome.elapsed_seconds,
         cases.concat()
     )
+}
+
+/// What was measured and expected, and why. The comparison with its values would read as a false statement.
+fn message(row: &Expectation<'_>) -> String {
+    let start = match row.end {
+        ThresholdEnd::Void => "not judged: ",
+        ThresholdEnd::Held | ThresholdEnd::Failed => "",
+    };
+    match row.why {
+        "" => format!("{start}{}", row.result),
+        why => format!("{start}{}. {why}", row.result),
+    }
 }
 
 fn escape(text: &str) -> String {

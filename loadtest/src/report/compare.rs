@@ -11,7 +11,7 @@ use super::answers::{Answer, QUESTIONS, answers};
 use super::change::{self, changes};
 use super::notes::notes;
 use super::overload;
-use super::spans::{read, shown, twin};
+use super::spans::{is_read_of_measured_phases, read, shown, twin};
 use super::table::{Cell, Row as Line, Table, wrapped};
 use super::verdict::Verdict;
 use crate::measure::caveat::Caveat;
@@ -130,6 +130,8 @@ struct Row {
     /// The phase that the row covers, empty for the whole run, or the name of a workload.
     phase: String,
     is_of_workload: bool,
+    /// Whether the row leaves out phases that the other figures of the whole run include.
+    is_of_measured_phases: bool,
     metric: &'static Metric,
     cells: Vec<Option<Figure>>,
 }
@@ -607,10 +609,14 @@ impl Comparison {
         let row = |phase: &&str, metric: &'static Metric| {
             let cells: Vec<_> = groups.iter().map(|group| figure(group, phase, metric)).collect();
             let dot = if phase.is_empty() { "" } else { "." };
+            let is_of_workload = first.measured.workload_of(phase).is_some();
             cells.iter().any(Option::is_some).then(|| Row {
                 name: format!("{phase}{dot}{}", metric.name),
                 phase: (*phase).to_owned(),
-                is_of_workload: first.measured.workload_of(phase).is_some(),
+                is_of_workload,
+                is_of_measured_phases: (phase.is_empty() || is_of_workload)
+                    && is_read_of_measured_phases(metric)
+                    && first.measured.measured_phases.is_some(),
                 metric,
                 cells,
             })
@@ -1098,7 +1104,12 @@ impl Comparison {
                 let is_quiet = Self::is_quiet(row) && !MAIN.contains(&row.name.as_str());
                 let mut line = Line::of(row.metric, cells.collect(), is_quiet);
                 line.name.clone_from(&row.name);
-                line.title = row.title();
+                line.title = row.title()
+                    + if row.is_of_measured_phases {
+                        " in the measured phases"
+                    } else {
+                        ""
+                    };
                 line
             });
         Table {

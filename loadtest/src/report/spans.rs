@@ -3,8 +3,9 @@
 use super::change::{self, changes};
 use super::table::{Cell, Row, Table};
 use crate::measure::metrics::{Better, METRICS, Metric, Unit, View, find};
-use crate::measure::outcome::EventSummary;
+use crate::measure::outcome::{EventSummary, MEASURED_PHASES};
 use crate::measure::result::RunResult;
+use crate::measure::workloads::scope;
 
 /// Estimated metrics that reports omit, because they show an exact metric instead.
 const REPLACED: [&str; 1] = ["excess_misses"];
@@ -30,7 +31,17 @@ pub(super) fn value(outcome: &RunResult, metric: &Metric, view: &View<'_>) -> Op
     metric.value(view)
 }
 
-/// Returns a run's figure for a phase, or for all phases if `phase` is empty.
+/// The figure of exactly this phase or [`scope`], which is also what a threshold judges.
+pub(super) fn of_scope(outcome: &RunResult, scope: &str, metric: &Metric) -> Option<f64> {
+    value(outcome, metric, &View::of(outcome, scope, false)?)
+}
+
+/// Whether [`read`] gives this figure of a whole run or workload for the measured phases, since a warm-up would dominate it.
+pub(super) fn is_read_of_measured_phases(metric: &Metric) -> bool {
+    matches!(metric.name, "hit_rate" | "hit_rate.min" | "backend.peak")
+}
+
+/// Returns the figure by which runs are compared, for a phase or a workload, or for all phases if `phase` is empty.
 pub(super) fn read(outcome: &RunResult, phase: &str, metric: &Metric) -> Option<f64> {
     let mut events = changes(outcome);
     events.retain(|event| phase.is_empty() || event.phase == phase);
@@ -59,7 +70,12 @@ pub(super) fn read(outcome: &RunResult, phase: &str, metric: &Metric) -> Option<
         ("", "backend.peak") => phases
             .filter_map(|phase| value(outcome, metric, &View::of(outcome, &phase.name, false)?))
             .reduce(f64::max),
-        _ => value(outcome, metric, &View::of(outcome, phase, false)?),
+        (workload, "hit_rate")
+            if let Some(rate) = of_scope(outcome, &scope(MEASURED_PHASES, workload), metric) =>
+        {
+            Some(rate)
+        }
+        _ => of_scope(outcome, phase, metric),
     }
 }
 
@@ -109,7 +125,8 @@ pub(super) fn of_changes(outcome: &RunResult) -> Table {
     }
 }
 
-/// The columns of a table of phases: the whole run, which has no name, and its `measure` phases.
+/// The columns of a table of phases: the whole run, which has no name, the sum of the measured phases, and its `measure`
+/// phases.
 pub(super) fn shown_phases(outcome: &RunResult) -> Vec<&str> {
     let phases = outcome
         .measured
@@ -123,12 +140,24 @@ pub(super) fn shown_phases(outcome: &RunResult) -> Vec<&str> {
     if outcome.measured.phases.len() == 1 {
         names.truncate(1);
     }
+    if let Some(measured) = measured_period(outcome).filter(|measured| !names.contains(measured)) {
+        names.insert(1, measured);
+    }
     names
+}
+
+/// The only measured phase, or [`MEASURED_PHASES`]. `None` if they are the whole run.
+pub(super) fn measured_period(outcome: &RunResult) -> Option<&str> {
+    Some(match outcome.measured.measured_phases.as_ref()?.name.as_str() {
+        "" => MEASURED_PHASES,
+        name => name,
+    })
 }
 
 pub(super) fn heading(phase: &str) -> String {
     match phase {
         "" => "Whole run".to_owned(),
+        MEASURED_PHASES => "Measured phases".to_owned(),
         name => format!("Phase “{name}”"),
     }
 }

@@ -2,12 +2,13 @@
 
 use service::number::{count, percent};
 
-use super::spans::{cell, read};
+use super::spans::{cell, heading, measured_period, of_scope};
 use super::table::{Row, Table};
 use crate::measure::metrics::{Metric, find};
 use crate::measure::outcome::ratio;
 use crate::measure::result::RunResult;
 use crate::measure::workloads::{Checks, scope};
+use crate::text::lower_first;
 
 /// The figures that a terminal shows for each workload, if any has them.
 const MAIN: [&str; 9] = [
@@ -24,7 +25,7 @@ const MAIN: [&str; 9] = [
 
 /// A row with a cell for each workload and phase. `None` if none of them has the figure.
 fn row(outcome: &RunResult, metric: &'static Metric, scopes: &[String]) -> Option<Row> {
-    let values = Vec::from_iter(scopes.iter().map(|scope| read(outcome, scope, metric)));
+    let values = Vec::from_iter(scopes.iter().map(|scope| of_scope(outcome, scope, metric)));
     let cells = values.iter().map(|value| cell(metric, *value, None));
     let is_zero = values.iter().flatten().all(|value| *value == 0.0);
     let is_quiet = !MAIN.contains(&metric.name) && (metric.of_time || is_zero);
@@ -34,7 +35,7 @@ fn row(outcome: &RunResult, metric: &'static Metric, scopes: &[String]) -> Optio
         .then(|| Row::of(metric, cells.collect(), is_quiet))
 }
 
-/// The main figures of the whole run, with a column for each workload.
+/// The main figures of the whole run, with a column for each workload. A last row has the hit rate of the measured phases.
 pub(super) fn side_by_side(outcome: &RunResult) -> Table {
     let names = Vec::from_iter(
         outcome
@@ -44,12 +45,15 @@ pub(super) fn side_by_side(outcome: &RunResult) -> Table {
             .map(|workload| workload.name.clone()),
     );
     let metrics = MAIN.into_iter().filter_map(find);
-    Table {
-        rows: metrics
-            .filter_map(|metric| row(outcome, metric, &names))
-            .collect(),
-        columns: names,
+    let mut rows = Vec::from_iter(metrics.filter_map(|metric| row(outcome, metric, &names)));
+    if let Some((period, metric)) = measured_period(outcome).zip(find("hit_rate")) {
+        let scopes = Vec::from_iter(names.iter().map(|name| scope(period, name)));
+        rows.extend(row(outcome, metric, &scopes).map(|row| Row {
+            title: format!("{} ({})", row.title, lower_first(&heading(period))),
+            ..row
+        }));
     }
+    Table { rows, columns: names }
 }
 
 /// The title and the table of each workload, with a column for the whole run and for each measured phase.
@@ -62,7 +66,7 @@ pub(super) fn by_phase(outcome: &RunResult) -> Vec<(String, Table)> {
             rows: metrics
                 .filter_map(|metric| row(outcome, metric, &scopes))
                 .collect(),
-            columns: phases.iter().map(|phase| super::spans::heading(phase)).collect(),
+            columns: phases.iter().map(|phase| heading(phase)).collect(),
         };
         (format!("Workload “{}”", workload.name), table)
     });

@@ -75,7 +75,9 @@ pub(crate) struct Progress {
     pub phase: String,
     /// The completed fraction of the run, from 0 to 1.
     pub done: f64,
-    /// The recent hit rate. `predicted` is the simulation's value for the same time.
+    /// The hit rate of the phase so far. The report has its last value.
+    pub phase_hit_rate: Option<f64>,
+    /// The hit rate since the last progress. `predicted` is the simulation's value for the last second.
     pub hit_rate: Option<f64>,
     pub predicted: Option<f64>,
     /// The hit rate before the first event.
@@ -211,7 +213,7 @@ pub(crate) async fn run(site: &Scenario, prepared: Prepared, stage: &Stage) -> R
     }
     prepared.scale_back(site, &mut outcome);
     herd::add(&run.herds, &mut outcome);
-    outcome.store_recoveries();
+    outcome.store_derived();
     outcome.elapsed_seconds = began.elapsed().as_secs_f64();
     Ok(outcome)
 }
@@ -246,7 +248,7 @@ pub(crate) fn simulate(scenario: &Scenario, prepared: &Prepared) -> Result<RunRe
         }
         prepared.scale_back(scenario, &mut outcome);
         herd::add(&course.herds, &mut outcome);
-        outcome.store_recoveries();
+        outcome.store_derived();
         outcome.elapsed_seconds = began.elapsed().as_secs_f64();
         outcome
     })

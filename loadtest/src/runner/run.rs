@@ -314,6 +314,7 @@ impl<'a, W: World> Run<'a, W> {
                     |done| format!("warm start, {:.0} %", done * 100.0),
                 ),
                 done: self.done(now, core.issued()).min(1.0),
+                phase_hit_rate: core.recorder.hit_rate_of_phase(),
                 hit_rate,
                 predicted: last.and_then(|row| row.predicted),
                 baseline: self.fired.iter().find_map(|fired| fired.summary.baseline),
@@ -471,6 +472,7 @@ impl<'a, W: World> Run<'a, W> {
         outcome.unpaced = !core.is_open_loop();
         outcome.facts.database = core.database(&phases, self.prepared.one_in());
         outcome.measured = Figures {
+            measured_phases: None,
             events: Vec::new(),
             metastable: is_metastable(
                 &outcome.series,

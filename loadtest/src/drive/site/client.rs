@@ -201,7 +201,7 @@ impl Client {
 
     /// Counts the reply to a get, and verifies its value. Returns the version of a correct one.
     pub(super) fn read(&mut self, ticket: &Ticket, reply: Reply<'_>, latest: u32) -> Option<u32> {
-        self.tally.count_read(|totals| {
+        self.tally.count(|totals| {
             totals.gets += 1;
             totals.hits += u64::from(matches!(reply, Reply::Value { .. }));
             totals.misses += u64::from(matches!(reply, Reply::Miss));

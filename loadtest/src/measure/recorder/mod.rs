@@ -440,6 +440,11 @@ impl Recorder {
         ratio(hits, hits + misses)
     }
 
+    /// The hit rate of the current phase so far.
+    pub(crate) fn hit_rate_of_phase(&self) -> Option<f64> {
+        self.phases.last()?.span.totals.hit_rate()
+    }
+
     /// The current phase's totals, plus its latency and generator lag at `quantile`, in µs.
     #[must_use]
     pub(crate) fn phase_so_far(&self, quantile: f64) -> (Totals, u64, u64) {

@@ -21,7 +21,7 @@ pub(crate) use self::judge::{is_hindered_by_sample, judge};
 use super::{NamedWorkload, Phase};
 use crate::document::diagnostic::one_of;
 
-use crate::measure::metrics::{METRICS, Metric, Unit, View, find};
+use crate::measure::metrics::{Better, METRICS, Metric, Unit, View, find};
 use crate::measure::outcome::Outcome;
 use crate::measure::workloads::{Kind, scope};
 use crate::program;
@@ -29,6 +29,8 @@ use crate::quantity;
 
 /// Deeper parentheses than this are refused, so that no text can exhaust the stack.
 const DEPTH_MAX: usize = 32;
+/// From this share on, a bare limit for errors or logouts was probably meant in percent.
+const LAX_SHARE: f64 = 0.1;
 const COMPARISONS: [&str; 6] = ["<=", ">=", "==", "!=", "<", ">"];
 
 /// A parse error in a threshold expression. `span` is a byte range in the expression's text.
@@ -147,6 +149,13 @@ impl Condition {
             match (metric.unit, written) {
                 (Unit::Share, Written::Bare) if number > 1.0 => {
                     Some(format!("{impossible} 1. For percent, write {number}%"))
+                }
+                (Unit::Share, Written::Bare)
+                    if (number >= 1.0 && !operator.starts_with([wants_more, '=', '!']))
+                        || (number >= LAX_SHARE && metric.better == Better::Lower) =>
+                {
+                    let share = Unit::Share.text(number);
+                    Some(format!("{number} means {share}. For percent, write {number}%"))
                 }
                 (Unit::Share, Written::Explicit) if number > 1.0 && number.is_finite() => {
                     Some(format!("{impossible} 100%"))
@@ -507,6 +516,10 @@ mod tests {
             ("hit_rate.min >= 90", Some("never")),
             ("errors == 0 and 90 < resize.hit_rate", Some("never")),
             ("error_rate < 5", Some("always")),
+            ("error_rate < 1", Some("write 1%")),
+            ("0.5 >= error_rate", Some("write 0.5%")),
+            ("hit_rate < 1", Some("write 1%")),
+            ("error_rate < 0.01 and hit_rate > 0.5 and hit_rate >= 1", None),
             ("hit_rate.min >= 90%", None),
             ("hit_rate * 100 >= 90", None),
             ("errors < 90", None),
