@@ -29,16 +29,35 @@ enum Pattern {
     LoopBesideSite,
     /// The same job begins in the last fifth of the time.
     LateScan,
+    /// Zipf with an exponent of 0.6.
+    FlatZipf,
+    /// Three sets of keys, each four times as large as the last, and read as often.
+    Tiers,
+    /// The popular keys are replaced one by one, as on a news site.
+    Drift,
+    /// A key is read three times in a row.
+    Bursts,
+    /// Two sets of keys take turns, each for 20 s.
+    Shifts,
 }
 
 impl Pattern {
-    const ORDINARY: [Self; 3] = [Self::Uniform, Self::Zipf, Self::HotSet];
-    const OTHERS: [Self; 5] = [
+    const ORDINARY: [Self; 5] = [
+        Self::Uniform,
+        Self::Zipf,
+        Self::HotSet,
+        Self::FlatZipf,
+        Self::Tiers,
+    ];
+    const OTHERS: [Self; 8] = [
         Self::Sessions,
         Self::NewKeys,
         Self::Loop,
         Self::LoopBesideSite,
         Self::LateScan,
+        Self::Drift,
+        Self::Bursts,
+        Self::Shifts,
     ];
 }
 
@@ -75,6 +94,15 @@ impl Workload {
         match self.pattern {
             Pattern::Uniform => below(keys, draw),
             Pattern::Zipf => f64::from(10 * keys).powf(mix(draw) as f64 / u64::MAX as f64) as u32,
+            Pattern::FlatZipf => {
+                (f64::from(3 * keys) * (mix(draw) as f64 / u64::MAX as f64).powf(2.5)) as u32
+            }
+            Pattern::Tiers => below((keys / 4) << (2 * below(3, draw + 3)), draw),
+            Pattern::Drift => {
+                *turn / 8 + keys - f64::from(keys).powf((mix(draw) as f64 / u64::MAX as f64).sqrt()) as u32
+            }
+            Pattern::Bursts => below(2 * keys, u64::from(read / 3) << 20 | u64::from(keys)),
+            Pattern::Shifts => read / 20_000 % 2 * keys + below(keys / 2, draw),
             Pattern::HotSet if is_second => HELD + below(4 * keys, draw),
             Pattern::Sessions => *turn / 2 + below(keys, draw).min(below(keys, draw + 1)),
             Pattern::NewKeys if is_second => keys + *turn,
@@ -178,7 +206,7 @@ fn score(patterns: &[Pattern], seeds: Range<u64>) -> Score {
             score.with_figure += u32::from(has_figure);
             score.in_range += u32::from(has_figure && is_in_range);
             score.within_3_points += u32::from(has_figure && (estimate.hit_rate - real).abs() <= 0.03);
-            if !has_figure || !is_in_range {
+            if has_figure && !is_in_range {
                 println!("{workload:.2?}: {estimate:.3?}, really {real:.3}");
             }
         }
