@@ -393,7 +393,7 @@ fn no_panel_is_empty_and_no_alert_uses_a_missing_metric() {
 }
 
 /// The first query of the first panel with this title.
-fn first_query(dashboard: &str, title: &str) -> String {
+pub(crate) fn first_query(dashboard: &str, title: &str) -> String {
     let all = dashboards();
     let (name, dashboard) = all
         .iter()

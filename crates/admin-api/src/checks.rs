@@ -120,6 +120,8 @@ pub struct Report {
     pub hits_per_second: f64,
     pub misses_per_second: f64,
     pub errors_per_second: f64,
+    /// The gets of up to about a minute, in spans that grow by ten seconds.
+    pub gets: Vec<crate::gets::Gets>,
     /// The time since a request of its clients last failed.
     pub failed_seconds_ago: Option<u64>,
     /// The misses per second by reason.

@@ -6,6 +6,7 @@
 
 pub mod coordinator;
 pub mod forecast;
+pub mod gets;
 pub mod key_text;
 pub mod keys;
 pub mod member;

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The counts cover this many seconds. A problem thus ends soon after its cause.
 pub const SECONDS: u64 = 5;
+/// The name of the error of all requests that a route or a server has answered with `SERVER_ERROR`.
+pub const SERVER_ERROR: &str = "server_error";
 /// More failed requests than one in this many are a problem. The alerts have the same limit.
 const FAILED_ONE_IN: u64 = 100;
 /// Fewer failures say too little.
@@ -16,7 +18,7 @@ const FAILED_MIN: u64 = 10;
 #[serde(default)]
 pub struct Recent {
     pub requests: u64,
-    /// The requests that no server has answered, by the name of the error.
+    /// The requests that have failed for their clients, by the name of the error.
     pub failed: BTreeMap<String, u64>,
     /// The clients that were refused at the limit of connections.
     pub refused_clients: u64,
@@ -167,6 +169,7 @@ impl Recent {
         }
         let share = percent(failed, self.requests);
         let why = match worst {
+            _ if error == SERVER_ERROR => "most with the reply SERVER_ERROR".to_owned(),
             Some((name, server)) if server.outages > 1 => {
                 format!("because the server {name} goes down again and again")
             }
@@ -180,6 +183,9 @@ impl Recent {
             cure: match error.as_str() {
                 "timeout" | "late" | "busy" => {
                     "Check the server's machine and network. If all servers are late, give the router more --threads, or raise --server-timeout."
+                }
+                SERVER_ERROR => {
+                    "Fix any other problem first. The reply gives the reason, so look for it in the clients' logs."
                 }
                 _ => "Check the server and its network, and read the router's log.",
             },

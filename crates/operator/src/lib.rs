@@ -25,5 +25,5 @@ pub use args::{Command, Init, Promote, TokenArgs};
 pub use commands::{await_safe_restart, init, run, run_promote, token};
 pub use session::get;
 pub use status::findings::findings;
-pub use status::held::held_bytes;
+pub use status::held::{held_bytes, held_items};
 pub use token_file::give_to_service;

@@ -92,6 +92,7 @@ fn report(admin: &Admin, recorder: &Recorder) -> Report {
         hits_per_second: own.traffic.hits_per_second,
         misses_per_second: own.traffic.misses_per_second,
         errors_per_second: own.traffic.errors_per_second,
+        gets: own.gets,
         failed_seconds_ago: (recorder.overload.since_last_failure(&shared.proxy.registry))
             .map(|time| time.as_secs()),
         miss_reasons: own.traffic.miss_reasons,

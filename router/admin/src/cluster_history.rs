@@ -5,13 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::checks::{Pool, Server};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use servers::clock;
@@ -22,12 +20,9 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::Admin;
-use super::change::describe_change;
+use super::held;
 use super::peers::{Other, ask_all, others};
-use super::pool_servers::listed;
-use super::probe::probe;
 use super::recorder::{Recorder, STEP_SECONDS, state_directory};
-use proxy::route::pool::checked::PoolView;
 
 /// Each member records its own step within a second of its end. The others ask for it after this time.
 const ASK_AFTER: Duration = Duration::from_millis(1500);
@@ -165,7 +160,7 @@ async fn machines(admin: &Admin, recorder: &Recorder, others: &[Other], counted:
     let Some(view) = config.pools.first() else {
         return Machines::default();
     };
-    let held_bytes = held_bytes(admin, recorder, view).await;
+    let held_bytes = held::bytes(admin, recorder, view).await;
     let routers = others.iter().map(|other| &other.record.name);
     let routers = BTreeSet::from_iter(routers.chain([&shared.control_settings.name]));
     // A member that has stopped is no longer listed, but its server is. The zone has the name of a renamed machine.
@@ -193,38 +188,6 @@ async fn machines(admin: &Admin, recorder: &Recorder, others: &[Other], counted:
         in_sync: in_sync.count() as f64,
         memory_bytes: held_bytes.map_or(f64::NAN, |bytes| bytes as f64),
     }
-}
-
-/// The size of the pool's items, as `hearth status` gives it. The recorder does not visit leaving servers, so a resize
-/// asks all servers now.
-async fn held_bytes(admin: &Admin, recorder: &Recorder, view: &PoolView) -> Option<u64> {
-    let change = describe_change(admin);
-    let is_resized = change.pools.contains_key(&view.pool.name);
-    let servers = listed(view, &admin.shared)
-        .into_iter()
-        .map(|(server, used)| async move {
-            let figures = match used {
-                Some(used) if is_resized => {
-                    let contents = probe(&admin.shared, &used).await.ok();
-                    contents.and_then(|contents| Some((contents.items, contents.memory?.0)))
-                }
-                _ if server.leaves => None,
-                _ => (recorder.memory(&server.name)).map(|memory| (memory.items, memory.item_bytes)),
-            };
-            let (items, item_bytes) = figures.unzip();
-            Server {
-                items,
-                item_bytes,
-                ..server
-            }
-        });
-    let pool = Pool {
-        name: view.pool.name.clone(),
-        copies: view.replicas(),
-        servers: join_all(Vec::from_iter(servers)).await,
-        ..Pool::default()
-    };
-    operator::held_bytes(&pool, &change)
 }
 
 fn answer(admin: &Admin, field: &str, value: &Value) -> Response {

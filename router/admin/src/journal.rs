@@ -21,6 +21,7 @@ use super::misses::{restart_line, restarted};
 use super::probe::probe;
 use control::shared::Shared;
 use proxy::counters::ServerCounters;
+use proxy::counters::WorkerCounters;
 use proxy::route::tree::Config;
 use proxy::wire::failure::UpstreamError;
 
@@ -225,7 +226,7 @@ fn has_replied(shared: &Shared, server: &str) -> bool {
 }
 
 fn failures(shared: &Shared) -> u64 {
-    shared.proxy.registry.sum(|worker| worker.failures.total())
+    shared.proxy.registry.sum(WorkerCounters::failed_requests)
 }
 
 fn errors(shared: &Shared, server: &Server) -> u64 {

@@ -18,7 +18,6 @@ mod event_line;
 mod forecast;
 mod latency;
 mod mask;
-mod metrics;
 mod obstacles;
 mod overload;
 mod peers;
@@ -33,6 +32,7 @@ mod contents;
 mod coordinator;
 mod delete;
 mod key;
+mod metrics;
 mod misses;
 mod new_address;
 mod preview;
@@ -47,6 +47,8 @@ mod pool_servers;
 mod request_logs;
 
 mod recorder;
+
+mod held;
 
 mod cluster_history;
 mod outlook;
@@ -286,7 +288,9 @@ async fn readyz(State(admin): State<Admin>) -> Response {
 /// A member's page also has the metrics of its server.
 async fn page(State(admin): State<Admin>, recorder: Extension<Arc<Recorder>>) -> Response {
     let of_server = contents::ask_server(&admin, |server| server.metrics()).await;
+    let items = held::items(&admin, &recorder).await;
     let mut page = metrics::page(&admin.shared);
+    metrics::pool_items(&mut page, &items);
     metrics::servers_needed(&mut page, &recorder.servers_needed(&admin.shared));
     recorder.write_reports(&mut page);
     let explained = recorder.explained();

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::overload::{AtServer, Recent, SECONDS};
+use admin_api::overload::{AtServer, Recent, SECONDS, SERVER_ERROR};
 use parking_lot::Mutex;
 use servers::clock;
 
 use control::shared::Shared;
-use proxy::counters::{Registry, ServerCounters};
+use proxy::counters::{Registry, ServerCounters, WorkerCounters};
 use proxy::wire::failure::UpstreamError;
 use proxy::wire::request::Op;
 
@@ -20,6 +20,13 @@ pub(crate) struct Readings {
     latest: Mutex<VecDeque<Recent>>,
     /// The count of failed requests, and when it was first seen.
     failed: Mutex<Option<(u64, Instant)>>,
+}
+
+/// The failed requests of clients since the router's start, by the name of the error.
+pub(crate) fn failures(registry: &Registry) -> impl Iterator<Item = (&'static str, u64)> {
+    let unanswered = |error: UpstreamError| (error.name(), registry.sum(|worker| worker.failures.get(error)));
+    let refused = (SERVER_ERROR, registry.sum(|worker| worker.server_errors.get()));
+    UpstreamError::ALL.map(unanswered).into_iter().chain([refused])
 }
 
 /// The counts since the router's start.
@@ -42,13 +49,10 @@ fn reading(registry: &Registry) -> Recent {
         };
         (name, server)
     });
-    let failed = |error: UpstreamError| {
-        let count = registry.sum(|worker| worker.failures.get(error));
-        (error.name().to_owned(), count)
-    };
+    let failed = failures(registry).map(|(error, count)| (error.to_owned(), count));
     Recent {
         requests: registry.sum(|worker| Op::ALL.map(|op| worker.requests.get(op)).iter().sum()),
-        failed: UpstreamError::ALL.map(failed).into(),
+        failed: failed.collect(),
         refused_clients: registry.sum(|worker| worker.connections_rejected.get()),
         closed_clients: registry.sum(|worker| worker.connections_over_memory.get()),
         servers: servers.collect(),
@@ -81,7 +85,7 @@ impl Readings {
 
     /// Notes new failures, and returns the time since a request last failed. It is exact to a second.
     pub(crate) fn since_last_failure(&self, registry: &Registry) -> Option<Duration> {
-        let count = registry.sum(|worker| worker.failures.total());
+        let count = registry.sum(WorkerCounters::failed_requests);
         let mut failed = self.failed.lock();
         if count > failed.map_or(0, |(known, _)| known) {
             *failed = Some((count, clock::now()));

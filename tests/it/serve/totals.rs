@@ -2,11 +2,14 @@
 
 use std::thread;
 
+use serde_json::Value;
 use tests::client::Client;
-use tests::eventually;
+use tests::prometheus::Prometheus;
 use tests::tab::Tab;
+use tests::{eventually, scrape};
 
 use super::site::{Site, TIMEOUT, run};
+use crate::dashboards::first_query;
 
 const KEYS: u32 = 600;
 const WRITERS: u32 = 20;
@@ -146,6 +149,88 @@ fn the_dashboard_counts_as_a_client_does_through_crashes_a_join_restarts_and_a_s
     ] {
         assert_eq!(events.to_string().matches(event).count(), 1, "{event}: {events}");
     }
-    assert_eq!(tab.value("window.contradiction"), serde_json::Value::Null);
+    assert_eq!(tab.value("window.contradiction"), Value::Null);
     tab.until("!/(^|[^\\d.,])0 µs/.test(machines.textContent + [...latency.querySelectorAll('td')].map((cell) => cell.textContent).join(' '))");
+}
+
+#[test]
+fn the_writes_that_a_minority_refuses_are_failed_requests() {
+    let mut site = Site::warm(&[2, 3, 4]);
+    site.crash(3);
+    site.crash(4);
+    site.status_says(2, 1, &["than half of the servers"]);
+    let admin = site.running[&2].admin();
+    let json = |path| serde_json::from_str::<Value>(&scrape::get(admin, path).1).expect("JSON");
+    let mut client = site.client(2);
+    let writes = ["set key 0 0 1\r\nx", "delete key", "incr key 1", "touch key 9"].repeat(10);
+    for write in &writes {
+        assert!(client.ask(write).starts_with("SERVER_ERROR"), "{write}");
+    }
+    assert_eq!(
+        scrape::sum(&scrape::metrics(admin), "router_failures_total", &[]),
+        40.0
+    );
+    assert!(json("/checks")["failed_seconds_ago"].is_u64());
+    eventually(TIMEOUT, "the dashboard's events have the failed requests", || {
+        let events = json("/misses")["events"].take();
+        let prices = events.as_array().into_iter().flatten();
+        let failed: u64 = prices
+            .filter_map(|event| event["price"]["failed_requests"].as_u64())
+            .sum();
+        (failed == 40).then_some(()).ok_or(events.to_string())
+    });
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn grafana_counts_the_items_that_are_left_while_machines_are_down() {
+    if tests::process::on_path("prometheus").is_err() {
+        return crate::skipped("Grafana's items", "no prometheus on PATH");
+    }
+    let mut site = Site::new(&[1, 2, 3, 4]);
+    site.found();
+    site.status_says(1, 0, &["4 machines", "any one machine may stop now"]);
+    assert_eq!(store(&site), 0);
+    let targets = [(
+        "router",
+        site.running.values().map(|member| member.admin()).collect(),
+    )];
+    let prometheus = Prometheus::start(&targets).unwrap_or_else(|error| panic!("{error}"));
+    let panel = first_query("cluster.json", "Items, each counted once");
+    for (crashed, running) in [(4, 3), (3, 2)] {
+        site.crash(crashed);
+        let items = f64::from(read(&mut site.client(1)));
+        // The figures from before the crash must not pass the test.
+        let query = format!(
+            "({panel}) and on () count(router_server_items) == {}",
+            running * running
+        );
+        eventually(TIMEOUT, "the panel has the client's count", || {
+            let shown = prometheus.query(&query)?;
+            let is_right = matches!(shown[..], [shown] if (shown / items - 1.0).abs() < 2.0 * TOLERANCE);
+            is_right
+                .then_some(())
+                .ok_or(format!("{shown:?}, and not {items}"))
+        });
+    }
+}
+
+#[test]
+fn top_lists_a_large_write_under_its_key_and_not_under_that_of_its_lease() {
+    let site = Site::warm(&[2, 3, 4]);
+    site.status_says(2, 0, &["any one machine may stop now"]);
+    let mut client = site.client(2);
+    let staged = || {
+        let metrics = scrape::metrics(site.running[&2].admin());
+        scrape::sum(&metrics, "router_replicated_writes_total", &["path=\"staged\""])
+    };
+    let before = staged();
+    eventually(TIMEOUT, "a write is staged", || {
+        client.set("report", vec![b'x'; 20_000]);
+        (staged() > before)
+            .then_some(())
+            .ok_or("all have taken the leader path".to_owned())
+    });
+    let said = site.hearth(2, "top --rows 20");
+    assert!(said.contains(" report ") && !said.contains("hearth."), "{said}");
 }

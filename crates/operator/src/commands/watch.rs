@@ -40,7 +40,9 @@ pub(super) fn status(session: &Session) -> Result<ExitCode, Failure> {
     let problems = status::problems(&cluster);
     let mut notes = status::notes(&cluster);
     notes.extend(session.token_file().and_then(crate::token_file::exposure));
-    answer["hit_rate"] = json!(status::hit_rate(&cluster));
+    let gets = status::gets(&cluster);
+    answer["hit_rate"] = json!(gets.hit_rate());
+    answer["hit_rate_seconds"] = json!(gets.seconds);
     answer["pending_deletes"] = json!(status::pending_deletes(&cluster));
     answer["why_reads_miss"] = json!(status::why_reads_miss(&cluster));
     let capacities =

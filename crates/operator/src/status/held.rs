@@ -147,6 +147,12 @@ pub fn held_bytes(pool: &Pool, change: &Change) -> Option<u64> {
     Witnesses::of(pool, change).item_bytes()
 }
 
+/// The items of a pool without further replicas. `None` if no server is in sync.
+#[must_use]
+pub fn held_items(pool: &Pool, change: &Change) -> Option<u64> {
+    Witnesses::of(pool, change).total(|server| server.items)
+}
+
 /// What the pool of members holds, with each key counted once.
 #[derive(Debug, Serialize)]
 pub(super) struct Held {

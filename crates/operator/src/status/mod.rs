@@ -24,7 +24,7 @@ use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Pool, Report, Router, Server};
 pub(crate) use backlog::pending_deletes;
 use overview::hit_rate_at;
-pub(crate) use overview::{Cluster, hit_rate, way_to_coordinator, why_reads_miss};
+pub(crate) use overview::{Cluster, gets, way_to_coordinator, why_reads_miss};
 pub(crate) use problem::Problem;
 pub(crate) use problems::{notes, problems};
 use service::number::{bytes, count};
@@ -103,8 +103,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
         (None, None) => paragraph("Cluster   ", "one router without a coordinator"),
     };
     out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));
-    let rate = hit_rate(cluster).map_or_else(|| "no gets".to_owned(), percent);
-    out += &format!("Hit rate  {rate} in {}\n", overview::period(cluster));
+    out += &format!("Hit rate  {}\n", overview::hit_rate_in_words(cluster));
     out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let replicas = match change.copies.get(&pool.name) {
@@ -422,6 +421,28 @@ mod tests {
                 !is_over,
                 "{screen}"
             );
+        }
+    }
+
+    #[test]
+    fn the_hit_rate_covers_only_the_time_that_all_routers_have_counted() {
+        // Each router has 100 gets a second. Half of them hit until 15 s ago, and nine in ten since then.
+        let gets = |seconds: u32| {
+            let hits = 50 * seconds + 40 * seconds.min(15);
+            json!({"seconds": seconds, "hits": hits, "misses": 100 * seconds - hits})
+        };
+        let running = [5, 15, 25, 35, 45, 55, 65].map(gets);
+        for (third, expected) in [
+            (&running[..], "Hit rate 60.0 % in the last minute"),
+            (&[gets(5), gets(15), gets(20)], "Hit rate 80.0 % in the last 20 s"),
+        ] {
+            let mut cluster = healthy();
+            cluster["routers"].as_array_mut().unwrap().truncate(3);
+            for (router, gets) in [&running[..], &running, third].into_iter().enumerate() {
+                cluster["routers"][router]["report"]["gets"] = json!(gets);
+            }
+            let (_, screen) = status(cluster);
+            assert!(screen.contains(expected), "{screen}");
         }
     }
 

@@ -3,10 +3,11 @@
 use admin_api::change::Change;
 use admin_api::checks::{Contact, Overview, Report, Router, Unused};
 use admin_api::coordinator::Coordinator;
+use admin_api::gets::Gets;
 use admin_api::overload::Recent;
 use miss_reason::{ByReason, Causes, add_causes, sentence};
 
-use crate::text::rate_period;
+use crate::text::{percent, rate_period};
 
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
@@ -25,16 +26,42 @@ pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Opti
     (gets > 0.0).then(|| hits / gets)
 }
 
-/// The hit rate of all clients.
-pub(crate) fn hit_rate(cluster: &Overview) -> Option<f64> {
-    hit_rate_at(cluster.reports().map(|(_, report)| report))
+/// The gets of all clients, in the time that all routers have counted.
+pub(crate) fn gets(cluster: &Overview) -> Gets {
+    let routers = cluster.reports().map(|(_, report)| {
+        Gets::or_rates(
+            &report.gets,
+            report.uptime_seconds,
+            report.hits_per_second,
+            report.misses_per_second,
+        )
+    });
+    Gets::sum(&Vec::from_iter(routers))
+}
+
+/// The hit rate of all clients, with the time that it covers.
+#[expect(clippy::cast_possible_truncation, reason = "at most a minute")]
+pub(super) fn hit_rate_in_words(cluster: &Overview) -> String {
+    let gets = gets(cluster);
+    let rate = gets.hit_rate().map_or_else(|| "no gets".to_owned(), percent);
+    format!(
+        "{rate} in {}",
+        rate_period([gets.seconds.round() as u64].into_iter())
+    )
 }
 
 /// The share of the requests that have failed in the last minute, if they are many and the clients have not recovered.
 pub(super) fn failed_share(cluster: &Overview) -> Option<f64> {
     let reports = || cluster.reports().map(|(_, report)| report);
-    let failed: f64 = reports().map(|report| report.errors_per_second).sum();
-    let requests: f64 = reports().map(|report| report.requests_per_second).sum();
+    // The rates of a router that has just started cover fewer seconds.
+    #[expect(clippy::cast_precision_loss, reason = "at most a minute")]
+    let seconds = |report: &Report| report.uptime_seconds.clamp(1, 60) as f64;
+    let failed: f64 = reports()
+        .map(|report| report.errors_per_second * seconds(report))
+        .sum();
+    let requests: f64 = reports()
+        .map(|report| report.requests_per_second * seconds(report))
+        .sum();
     let mut failing = reports().filter(|report| report.errors_per_second > 0.0);
     let has_recovered = failing.all(|report| report.failed_seconds_ago >= Some(RECOVERED_SECONDS));
     (failed > FAILED_SHARE_MAX * requests && !has_recovered).then(|| (failed / requests).min(1.0))

@@ -3,9 +3,9 @@
 use service::exposition::Exposition;
 use service::metrics;
 
+use crate::overload;
 use control::shared::Shared;
 use proxy::counters::{WORKER_COUNTERS, WorkerCounters};
-use proxy::wire::failure::UpstreamError;
 use proxy::wire::reply::Kind;
 use proxy::wire::request::Op;
 
@@ -24,7 +24,7 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
     let (near_bytes, near_limit) = shared.proxy.live.near_caches.bytes();
     let (tokens, rerouted) = shared.proxy.live.leases.counts();
     let misses = shared.proxy.live.guards.figures();
-    let failures = UpstreamError::ALL.map(|error| (error.name(), sum(&|worker| worker.failures.get(error))));
+    let failures = overload::failures(&shared.proxy.registry);
     metrics! { page;
         gauge "router_client_connections_limit" = settings.conn_limit, "Limit of client connections (--conn-limit)";
         gauge "router_client_memory_limit_bytes" = settings.client_memory * settings.threads as u64,
@@ -39,7 +39,7 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
             "Replies of servers that were sent to clients, by kind";
         counter "router_failures_total" by "error" =
             failures,
-            "Requests of clients that no server answered, by reason. A get with several keys counts once for each key";
+            "Requests of clients that failed, by reason: no server answered, or the reply was a server_error. A get with several keys counts once for each key";
         gauge "router_near_cache_bytes" = near_bytes, "Memory used by the values in all NearCacheRoutes";
         gauge "router_near_cache_limit_bytes" = near_limit, "Memory limit of all NearCacheRoutes (max_bytes)";
         gauge "router_lease_tokens" = tokens,

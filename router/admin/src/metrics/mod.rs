@@ -24,7 +24,7 @@ use service::exposition::Exposition;
 use by::By;
 use control::shared::Shared;
 pub(crate) use misses::misses;
-pub(crate) use pools::servers_needed;
+pub(crate) use pools::{pool_items, servers_needed};
 use proxy::counters::ConnectionCounters;
 pub(crate) use reported::{Reported, reported};
 

@@ -88,3 +88,11 @@ pub(crate) fn servers_needed(page: &mut Exposition, pools: &[(String, f64)]) {
             "Fewest servers with at most 5 % more misses than twice the pool's memory would have. It rises at once, and falls after --scale-down-after. NaN unless the pool is sharded and its servers are cache-nodes with --admin";
     }
 }
+
+pub(crate) fn pool_items(page: &mut Exposition, pools: &[(String, u64)]) {
+    let items = pools.iter().map(|(pool, items)| (pool.as_str(), *items));
+    metrics! { page;
+        gauge "router_pool_items" by "pool" = items,
+            "Items of a pool with replicas, with each key counted once, also while servers are down, are refilled, join or leave. It is a lower limit if servers evict replicas";
+    }
+}

@@ -44,6 +44,7 @@ use losses::{Losses, Scene};
 use past::{LOST_SECONDS, Past};
 use places::{Place, Rings};
 use prices::{Prices, Round};
+use proxy::counters::WorkerCounters;
 use proxy::counters::misses::{Miss, MissLog};
 use proxy::route::tree::Config;
 use report::{ByPrefix, Explained};
@@ -162,7 +163,7 @@ impl<'e> Explainer<'e> {
             bytes_read: registry.sum(|worker| worker.bytes_read.get()),
             gets: registry.sum(|worker| worker.get_hits.get() + worker.get_misses.get()),
             misses: registry.sum(|worker| worker.get_misses.get()),
-            failures: registry.sum(|worker| worker.failures.total()),
+            failures: registry.sum(WorkerCounters::failed_requests),
         };
         Taken {
             at: clock::micros(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use admin_api::gets::Gets;
 use admin_api::misses::Misses;
 use admin_api::overload::Recent;
 use axum::Extension;
@@ -37,6 +38,8 @@ pub(crate) struct Report {
     pub unready: Option<String>,
     #[serde(default)]
     pub recent: Recent,
+    #[serde(default)]
+    pub gets: Vec<Gets>,
     #[serde(flatten)]
     pub traffic: Traffic,
 }
@@ -51,6 +54,7 @@ impl Report {
             clients: shared.proxy.registry.sum(|worker| worker.connections_open.get()),
             unready: admin.why_unready().map(str::to_owned),
             recent: recorder.overload.recent(&shared.proxy.registry),
+            gets: recorder.gets(shared),
             traffic: recorder.traffic(shared),
         }
     }
@@ -106,6 +110,16 @@ pub(crate) async fn cluster(
         });
     let known = Vec::from_iter(reports.iter().flatten().map(|report| &report.traffic));
     let traffic = Traffic::sum(&known);
+    let gets = reports.iter().flatten().map(|report| {
+        let traffic = &report.traffic;
+        Gets::or_rates(
+            &report.gets,
+            report.uptime_seconds,
+            traffic.hits_per_second,
+            traffic.misses_per_second,
+        )
+    });
+    let gets = Gets::sum(&Vec::from_iter(gets));
     let recent = Recent::sum(reports.iter().flatten().map(|report| &report.recent));
     let is_down = |name: &str| {
         matches!(
@@ -124,7 +138,7 @@ pub(crate) async fn cluster(
         "routers": routers.collect::<Vec<_>>(),
         "unlisted_routers": unlisted,
         "is_complete": known.len() == reports.len() && unlisted == 0,
-        "hit_rate": traffic.hit_rate(),
+        "hit_rate": gets.hit_rate(),
         "miss_sentence": traffic.sentence(),
         "are_keys_masked": sees == Sees::MaskedKeys,
         "traffic": traffic,

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::gets::Gets;
 use admin_api::misses::Misses;
 use miss_reason::ByReason;
 use parking_lot::{Mutex, MutexGuard};
@@ -98,8 +99,24 @@ pub(crate) struct Recorder {
 #[derive(Default)]
 struct Before {
     at: u64,
+    /// Whether that sample was the router's first, which can come at any time of a step.
+    was_first: bool,
     counted: HashMap<Subject, (Counted, Totals)>,
     reasons: ByReason,
+}
+
+impl Before {
+    /// The time over which the counts since this sample are spread. The charts of a cluster add up the rates of its routers.
+    /// One that has run for a part of the step must not count as if it had served all of it.
+    #[expect(clippy::cast_precision_loss, reason = "a few seconds")]
+    fn seconds_until(&self, now: u64, routers: usize) -> f64 {
+        let least = if self.was_first && routers > 1 {
+            STEP_SECONDS
+        } else {
+            1
+        };
+        now.saturating_sub(self.at).max(least) as f64
+    }
 }
 
 /// The directory of `--state`.
@@ -186,6 +203,10 @@ impl Recorder {
         self.readings
             .lock()
             .until(&reading(shared), (&hot_keys, &large_keys), (&reasons, causes))
+    }
+
+    pub(super) fn gets(&self, shared: &Shared) -> Vec<Gets> {
+        self.readings.lock().gets(&reading(shared))
     }
 
     pub(crate) fn explained(&self) -> MutexGuard<'_, Explained> {
@@ -360,8 +381,7 @@ impl Recorder {
         let config = shared.proxy.config.load();
         let destinations: HashMap<String, Vec<ConnectionCounters>> =
             shared.proxy.registry.destinations().into_iter().collect();
-        #[expect(clippy::cast_precision_loss, reason = "a few seconds")]
-        let seconds = now.saturating_sub(before.at).max(1) as f64;
+        let seconds = before.seconds_until(now, shared.routers());
         let is_first = before.at == 0;
         let mut current = HashMap::new();
         let mut rates = |subject: &Subject, counted: Counted, latency: Totals| {
@@ -424,6 +444,7 @@ impl Recorder {
         *before = Before {
             reasons,
             at: now,
+            was_first: is_first,
             counted: current,
         };
     }
@@ -450,7 +471,7 @@ fn reading(shared: &Shared) -> Reading {
             requests: requests.iter().sum(),
             hits: sum(&|worker| worker.get_hits.get()),
             misses: sum(&|worker| worker.get_misses.get()),
-            errors: sum(&|worker| worker.failures.total()),
+            errors: sum(&WorkerCounters::failed_requests),
         },
         prefixes: shared.proxy.registry.prefixes(),
     }
@@ -580,6 +601,23 @@ impl ServerMemory {
             gets,
             traffic,
             ..first
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Before;
+
+    #[test]
+    fn a_router_that_starts_within_a_step_adds_only_its_own_requests_to_the_cluster() {
+        for (was_first, routers, seconds) in [(true, 3, 10.0), (true, 1, 2.0), (false, 3, 2.0)] {
+            let before = Before {
+                at: 108,
+                was_first,
+                ..Before::default()
+            };
+            assert_eq!(before.seconds_until(110, routers), seconds);
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use admin_api::gets::Gets;
 use admin_api::key_text;
 use miss_reason::{ByReason, Causes, add_causes, sentence};
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,17 @@ impl Readings {
     pub(crate) fn add(&mut self, reading: Reading) {
         self.0.retain(|old| reading.at <= old.at + WINDOW);
         self.0.push_back(reading);
+    }
+
+    /// The gets between each reading and `now`, the shortest span first.
+    #[expect(clippy::cast_precision_loss, reason = "for a share")]
+    pub(crate) fn gets(&self, now: &Reading) -> Vec<Gets> {
+        let since = |before: &Reading| Gets {
+            seconds: (now.at - before.at).as_secs_f64(),
+            hits: now.all.hits.saturating_sub(before.all.hits) as f64,
+            misses: now.all.misses.saturating_sub(before.all.misses) as f64,
+        };
+        self.0.iter().rev().map(since).collect()
     }
 
     /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.

@@ -3,6 +3,7 @@
 //!
 //! A key without a counter takes over the lightest one and inherits its weight, as in [`super::hot_keys`].
 
+use invalidation::is_key_lease;
 use parking_lot::Mutex;
 
 use super::hot_keys::{PERIOD_MICROS, PERIODS};
@@ -75,10 +76,10 @@ impl LargeKeys {
         counter.recent[0].bytes += len_bytes as u64;
     }
 
-    /// Counts `len_bytes` under the second word of `request`.
+    /// Counts `len_bytes` under the client's key in `request`.
     #[cold]
     pub(crate) fn count_request(&self, request: &[u8], len_bytes: usize, now_micros: u64) {
-        if let Some(key) = request.split(|byte| matches!(byte, b' ' | b'\r')).nth(1) {
+        if let Some(key) = client_key(request) {
             self.count(key, len_bytes, now_micros);
         }
     }
@@ -104,6 +105,17 @@ impl LargeKeys {
             (counter.key.clone(), Carried { values, bytes })
         });
         sums.filter(|(_, carried)| carried.values > 0).collect()
+    }
+}
+
+/// The second word of `request`. A staged write goes to the key's lease, and has the client's command in its third line.
+fn client_key(request: &[u8]) -> Option<&[u8]> {
+    fn key(line: &[u8]) -> Option<&[u8]> {
+        line.split(|byte| matches!(byte, b' ' | b'\r')).nth(1)
+    }
+    match key(request)? {
+        lease if is_key_lease(lease) => key(request.splitn(3, |byte| *byte == b'\n').nth(2)?),
+        key => Some(key),
     }
 }
 

@@ -200,6 +200,7 @@ worker_counters! {
     suspended_requests "router_suspended_requests" ["proxy_reqs_waiting"] "Requests in progress that need more than one server";
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
     failed_with_client_error "" [] "Those of `failures` whose client has got the server's `CLIENT_ERROR`";
+    server_errors "" [] "Requests of clients that a route or a server has answered with `SERVER_ERROR`. `failures` lacks them";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";
     get_hits "" ["get_hits"] "Keys that were requested and found";
     get_misses "" ["get_misses"] "Keys that were requested and not found";
@@ -225,6 +226,11 @@ impl WorkerCounters {
             Kind::ClientError => self.replies.get(kind) + self.failed_with_client_error.get(),
             _ => self.replies.get(kind),
         }
+    }
+
+    /// The requests that have failed for their clients.
+    pub fn failed_requests(&self) -> u64 {
+        self.failures.total() + self.server_errors.get()
     }
 
     /// Counts the keys of a multiget.

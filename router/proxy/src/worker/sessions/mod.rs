@@ -296,13 +296,13 @@ impl Sessions {
         let (kind, line) = match reply {
             ReplyRef::Encoded { kind, bytes, .. } => (kind, bytes),
             ReplyRef::Failed { error, gets } if self.waits_until_kept(target, (error, gets)) => return true,
-            ReplyRef::Failed { error, .. } => {
-                self.counters.failures.count(error);
-                (Kind::ServerError, error.line())
-            }
+            ReplyRef::Failed { error, .. } => (Kind::ServerError, error.line()),
         };
         let later = self.increments.remove(&whom).unwrap_or_default();
-        (0..=later.len()).for_each(|_| count(&self.counters, Op::Incr, kind));
+        (0..=later.len()).for_each(|_| match reply {
+            ReplyRef::Encoded { .. } => count(&self.counters, Op::Incr, kind),
+            ReplyRef::Failed { error, .. } => self.counters.failures.count(error),
+        });
         let last = std::str::from_utf8(line)
             .ok()
             .and_then(|line| line.trim_end().parse::<u64>().ok());
@@ -487,6 +487,7 @@ impl Sessions {
                 .strip_suffix(protocol::encode::response::END)
                 .unwrap_or_default(),
             ReplyRef::Encoded { kind, bytes, .. } => {
+                (self.counters.server_errors).add(u64::from(kind == Kind::ServerError));
                 retrieval.fail_with_line(kind, bytes);
                 &[]
             }
@@ -687,6 +688,7 @@ pub(crate) fn count(counters: &WorkerCounters, op: Op, kind: Kind) {
         (Op::Cas, Kind::Stored) => &counters.cas_hits,
         (Op::Cas, Kind::NotFound) => &counters.cas_misses,
         (Op::Cas, Kind::Exists) => &counters.cas_badval,
+        (_, Kind::ServerError) => &counters.server_errors,
         _ => return,
     };
     counter.add(1);
