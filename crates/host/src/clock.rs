@@ -51,3 +51,67 @@ impl Micros {
         Self(self.0.saturating_add(span))
     }
 }
+
+#[cfg(all(test, feature = "simulation"))]
+mod tests {
+    use std::cell::Cell;
+    use std::rc::Rc;
+    use std::time::Duration;
+
+    use tokio::time::sleep;
+
+    use crate::simulation::{Listener, Machine, Setup, connect, run};
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Starts a process with its own clocks that sleeps for 3 s. The cell then gets the time that has passed by each clock.
+    fn sleeper() -> (Machine, Rc<Cell<Option<[Duration; 3]>>>) {
+        let machine = Machine::new("sleeper");
+        machine.use_own_clocks();
+        let slept = Rc::new(Cell::new(None));
+        let own = Rc::clone(&slept);
+        machine.start(async move {
+            let (now, unix, micros) = (super::now(), super::unix(), super::micros());
+            sleep(3 * SECOND).await;
+            let micros = Duration::from_micros(super::micros() - micros);
+            own.set(Some([super::since(now), super::unix() - unix, micros]));
+        });
+        (machine, slept)
+    }
+
+    #[test]
+    fn a_suspended_process_cannot_tell_its_pause_by_any_clock_or_timer() {
+        run(Setup::default(), async {
+            let (machine, slept) = sleeper();
+            sleep(SECOND).await;
+            machine.suspend();
+            sleep(10 * SECOND).await;
+            machine.resume();
+            sleep(SECOND).await;
+            assert_eq!(slept.get(), None);
+            sleep(2 * SECOND).await;
+            assert_eq!(slept.get(), Some([3 * SECOND; 3]));
+        });
+    }
+
+    #[test]
+    fn a_revert_ends_the_later_process_and_continues_that_of_the_snapshot() {
+        run(Setup::default(), async {
+            let (machine, slept) = sleeper();
+            sleep(SECOND).await;
+            let snapshot = machine.take_snapshot();
+            machine.start(async {
+                let _listener = Listener::bind(1);
+                std::future::pending().await
+            });
+            sleep(10 * SECOND).await;
+            connect((machine.address(), 1).into()).await.unwrap();
+            snapshot.revert();
+            sleep(SECOND).await;
+            connect((machine.address(), 1).into()).await.unwrap_err();
+            assert_eq!(slept.get(), None);
+            sleep(2 * SECOND).await;
+            assert_eq!(slept.get(), Some([3 * SECOND; 3]));
+        });
+    }
+}

@@ -33,10 +33,10 @@ fn simulate(scenario: &str, flags: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_run_ends_with_its_thresholds_one_table_the_advice_and_the_verdict() {
+fn a_run_ends_with_its_thresholds_its_tables_the_advice_and_the_verdict() {
     let (code, text) = simulate(SHRINK, "--threshold mismatches==0 --threshold after.minimum>90%");
-    let [_, thresholds, table, advice, verdict] = Vec::from_iter(text.split("\n\n"))[..] else {
-        panic!("not five parts: {text}")
+    let [_, thresholds, of_run, of_change, advice, verdict] = Vec::from_iter(text.split("\n\n"))[..] else {
+        panic!("not six parts: {text}")
     };
     let marks = Vec::from_iter(thresholds.lines());
     assert!(marks[0].starts_with('✓') && marks[0].ends_with("  0"), "{text}");
@@ -44,11 +44,21 @@ fn a_run_ends_with_its_thresholds_one_table_the_advice_and_the_verdict() {
         marks[1].starts_with('✗') && marks[2].contains("measured"),
         "{text}"
     );
-    let widths = Vec::from_iter(table.lines().map(|line| line.chars().count()));
     assert!(
-        widths.len() > 5 && widths.iter().all(|width| *width == widths[0]),
+        of_run
+            .lines()
+            .next()
+            .unwrap()
+            .ends_with("Phase “after”  Whole run"),
         "{text}"
     );
+    for table in [of_run, of_change] {
+        let widths = Vec::from_iter(table.lines().map(|line| line.chars().count()));
+        assert!(
+            widths.len() > 3 && widths.iter().all(|width| *width == widths[0]),
+            "{text}"
+        );
+    }
     assert!(
         advice.starts_with("What should I do?") && advice.lines().count() < 8,
         "{text}"

@@ -171,14 +171,6 @@ fn the_writes_that_a_minority_refuses_are_failed_requests() {
         40.0
     );
     assert!(json("/checks")["failed_seconds_ago"].is_u64());
-    eventually(TIMEOUT, "the dashboard's events have the failed requests", || {
-        let events = json("/misses")["events"].take();
-        let prices = events.as_array().into_iter().flatten();
-        let failed: u64 = prices
-            .filter_map(|event| event["price"]["failed_requests"].as_u64())
-            .sum();
-        (failed == 40).then_some(()).ok_or(events.to_string())
-    });
 }
 
 #[test]

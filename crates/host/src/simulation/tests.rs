@@ -1,6 +1,6 @@
 //! Tests that each simulated fault has its intended effect, and that the same seed gives the same run.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Direction, Link, Listener, Machine, Setup, Stream, connect, run};
-use crate::clock;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -118,56 +117,5 @@ fn a_link_that_holds_large_writes_passes_small_ones_until_they_follow_a_large_on
         Machine::current().set_link(server, Link::Open);
         sleep(SECOND).await;
         assert_eq!(*read.borrow(), b"tinymuch too largetiny");
-    });
-}
-
-/// Starts a process with its own clocks that sleeps for 3 s. The cell then gets the time that has passed by each clock.
-fn sleeper() -> (Machine, Rc<Cell<Option<[Duration; 3]>>>) {
-    let machine = Machine::new("sleeper");
-    machine.use_own_clocks();
-    let slept = Rc::new(Cell::new(None));
-    let own = Rc::clone(&slept);
-    machine.start(async move {
-        let (now, unix, micros) = (clock::now(), clock::unix(), clock::micros());
-        sleep(3 * SECOND).await;
-        let micros = Duration::from_micros(clock::micros() - micros);
-        own.set(Some([clock::since(now), clock::unix() - unix, micros]));
-    });
-    (machine, slept)
-}
-
-#[test]
-fn a_suspended_process_cannot_tell_its_pause_by_any_clock_or_timer() {
-    run(Setup::default(), async {
-        let (machine, slept) = sleeper();
-        sleep(SECOND).await;
-        machine.suspend();
-        sleep(10 * SECOND).await;
-        machine.resume();
-        sleep(SECOND).await;
-        assert_eq!(slept.get(), None);
-        sleep(2 * SECOND).await;
-        assert_eq!(slept.get(), Some([3 * SECOND; 3]));
-    });
-}
-
-#[test]
-fn a_revert_ends_the_later_process_and_continues_that_of_the_snapshot() {
-    run(Setup::default(), async {
-        let (machine, slept) = sleeper();
-        sleep(SECOND).await;
-        let snapshot = machine.take_snapshot();
-        machine.start(async {
-            let _listener = Listener::bind(1);
-            std::future::pending().await
-        });
-        sleep(10 * SECOND).await;
-        connect((machine.address(), 1).into()).await.unwrap();
-        snapshot.revert();
-        sleep(SECOND).await;
-        connect((machine.address(), 1).into()).await.unwrap_err();
-        assert_eq!(slept.get(), None);
-        sleep(2 * SECOND).await;
-        assert_eq!(slept.get(), Some([3 * SECOND; 3]));
     });
 }

@@ -536,6 +536,9 @@ mod tests {
     fn rates_name_the_time_that_they_cover() {
         for (uptime, period) in [(3, "in the last 3 s"), (60, "in the last minute")] {
             let mut cluster = healthy();
+            for router in cluster["routers"].as_array_mut().unwrap() {
+                router["report"]["uptime_seconds"] = json!(600);
+            }
             cluster["routers"][1]["report"]["uptime_seconds"] = json!(uptime);
             let (_, screen) = status(cluster);
             assert!(screen.contains(period), "{screen}");
