@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const SECONDS: u64 = 5;
 /// The name of the error of all requests that a route or a server has answered with `SERVER_ERROR`.
 pub const SERVER_ERROR: &str = "server_error";
+/// The same for the gets that a router answers as misses while it does not serve, as in a minority.
+pub const NOT_SERVING: &str = "not_serving";
 /// More failed requests than one in this many are a problem. The alerts have the same limit.
 const FAILED_ONE_IN: u64 = 100;
 /// Fewer failures say too little.
@@ -169,6 +171,7 @@ impl Recent {
         }
         let share = percent(failed, self.requests);
         let why = match worst {
+            _ if error == NOT_SERVING => "most as misses of a router that does not serve".to_owned(),
             _ if error == SERVER_ERROR => "most with the reply SERVER_ERROR".to_owned(),
             Some((name, server)) if server.outages > 1 => {
                 format!("because the server {name} goes down again and again")
@@ -184,6 +187,7 @@ impl Recent {
                 "timeout" | "late" | "busy" => {
                     "Check the server's machine and network. If all servers are late, give the router more --threads, or raise --server-timeout."
                 }
+                NOT_SERVING => "Fix the problem that keeps it from serving.",
                 SERVER_ERROR => {
                     "Fix any other problem first. The reply gives the reason, so look for it in the clients' logs."
                 }

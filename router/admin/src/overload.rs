@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::overload::{AtServer, Recent, SECONDS, SERVER_ERROR};
+use admin_api::overload::{AtServer, NOT_SERVING, Recent, SECONDS, SERVER_ERROR};
 use parking_lot::Mutex;
 use servers::clock;
 
@@ -26,7 +26,11 @@ pub(crate) struct Readings {
 pub(crate) fn failures(registry: &Registry) -> impl Iterator<Item = (&'static str, u64)> {
     let unanswered = |error: UpstreamError| (error.name(), registry.sum(|worker| worker.failures.get(error)));
     let refused = (SERVER_ERROR, registry.sum(|worker| worker.server_errors.get()));
-    UpstreamError::ALL.map(unanswered).into_iter().chain([refused])
+    let missed = (NOT_SERVING, registry.sum(|worker| worker.refused_gets.get()));
+    UpstreamError::ALL
+        .map(unanswered)
+        .into_iter()
+        .chain([refused, missed])
 }
 
 /// The counts since the router's start.

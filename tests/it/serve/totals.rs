@@ -154,7 +154,7 @@ fn the_dashboard_counts_as_a_client_does_through_crashes_a_join_restarts_and_a_s
 }
 
 #[test]
-fn the_writes_that_a_minority_refuses_are_failed_requests() {
+fn the_requests_that_a_minority_refuses_are_failed_requests() {
     let mut site = Site::warm(&[2, 3, 4]);
     site.crash(3);
     site.crash(4);
@@ -166,9 +166,12 @@ fn the_writes_that_a_minority_refuses_are_failed_requests() {
     for write in &writes {
         assert!(client.ask(write).starts_with("SERVER_ERROR"), "{write}");
     }
+    for _ in 0..10 {
+        assert_eq!(client.ask("get one two"), "END");
+    }
     assert_eq!(
         scrape::sum(&scrape::metrics(admin), "router_failures_total", &[]),
-        40.0
+        60.0
     );
     assert!(json("/checks")["failed_seconds_ago"].is_u64());
 }
@@ -223,6 +226,14 @@ fn top_lists_a_large_write_under_its_key_and_not_under_that_of_its_lease() {
             .then_some(())
             .ok_or("all have taken the leader path".to_owned())
     });
+    // A write counts once, although it goes to two servers.
+    for _ in 0..1000 {
+        client.set("report", vec![b'x'; 20_000]);
+    }
+    let traffic: Value =
+        serde_json::from_str(&scrape::get(site.running[&2].admin(), "/traffic").1).expect("JSON");
+    let rate = |of: &Value| of["requests_per_second"].as_f64().expect("a rate");
+    assert!(rate(&traffic["keys"][0]) < 1.2 * rate(&traffic), "{traffic}");
     let said = site.hearth(2, "top --rows 20");
     assert!(said.contains(" report ") && !said.contains("hearth."), "{said}");
 }

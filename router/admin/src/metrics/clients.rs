@@ -39,7 +39,7 @@ pub(super) fn clients(page: &mut Exposition, shared: &Shared) {
             "Replies of servers that were sent to clients, by kind";
         counter "router_failures_total" by "error" =
             failures,
-            "Requests of clients that failed, by reason: no server answered, or the reply was a server_error. A get with several keys counts once for each key";
+            "Requests of clients that failed, by reason: no server answered, the reply was a server_error, or a get missed because the router was not_serving. A get with several keys counts once for each key";
         gauge "router_near_cache_bytes" = near_bytes, "Memory used by the values in all NearCacheRoutes";
         gauge "router_near_cache_limit_bytes" = near_limit, "Memory limit of all NearCacheRoutes (max_bytes)";
         gauge "router_lease_tokens" = tokens,

@@ -3,7 +3,6 @@
 //!
 //! A key without a counter takes over the lightest one and inherits its weight, as in [`super::hot_keys`].
 
-use invalidation::is_key_lease;
 use parking_lot::Mutex;
 
 use super::hot_keys::{PERIOD_MICROS, PERIODS};
@@ -66,6 +65,7 @@ impl Table {
 }
 
 impl LargeKeys {
+    #[cold]
     fn count(&self, key: &[u8], len_bytes: usize, now_micros: u64) {
         let mut table = self.0.lock();
         table.advance(now_micros);
@@ -76,10 +76,18 @@ impl LargeKeys {
         counter.recent[0].bytes += len_bytes as u64;
     }
 
-    /// Counts `len_bytes` under the client's key in `request`.
+    /// Counts a client's request if it is large. It counts once, however many servers get it.
+    #[inline]
+    pub(crate) fn note_request(&self, key: &[u8], len_bytes: usize) {
+        if len_bytes >= LARGE_BYTES {
+            self.count(key, len_bytes, servers::clock::micros());
+        }
+    }
+
+    /// Counts `len_bytes` under the second word of `request`.
     #[cold]
     pub(crate) fn count_request(&self, request: &[u8], len_bytes: usize, now_micros: u64) {
-        if let Some(key) = client_key(request) {
+        if let Some(key) = request.split(|byte| matches!(byte, b' ' | b'\r')).nth(1) {
             self.count(key, len_bytes, now_micros);
         }
     }
@@ -105,17 +113,6 @@ impl LargeKeys {
             (counter.key.clone(), Carried { values, bytes })
         });
         sums.filter(|(_, carried)| carried.values > 0).collect()
-    }
-}
-
-/// The second word of `request`. A staged write goes to the key's lease, and has the client's command in its third line.
-fn client_key(request: &[u8]) -> Option<&[u8]> {
-    fn key(line: &[u8]) -> Option<&[u8]> {
-        line.split(|byte| matches!(byte, b' ' | b'\r')).nth(1)
-    }
-    match key(request)? {
-        lease if is_key_lease(lease) => key(request.splitn(3, |byte| *byte == b'\n').nth(2)?),
-        key => Some(key),
     }
 }
 

@@ -201,6 +201,7 @@ worker_counters! {
     dev_null "" ["dev_null_requests"] "Requests that a NullRoute answered";
     failed_with_client_error "" [] "Those of `failures` whose client has got the server's `CLIENT_ERROR`";
     server_errors "" [] "Requests of clients that a route or a server has answered with `SERVER_ERROR`. `failures` lacks them";
+    refused_gets "" [] "Keys that were answered as misses because the router does not serve. `failures` lacks them";
     flushes "" ["cmd_flush"] "Times a client flushed all servers";
     get_hits "" ["get_hits"] "Keys that were requested and found";
     get_misses "" ["get_misses"] "Keys that were requested and not found";
@@ -230,7 +231,7 @@ impl WorkerCounters {
 
     /// The requests that have failed for their clients.
     pub fn failed_requests(&self) -> u64 {
-        self.failures.total() + self.server_errors.get()
+        self.failures.total() + self.server_errors.get() + self.refused_gets.get()
     }
 
     /// Counts the keys of a multiget.
@@ -416,7 +417,7 @@ impl Registry {
         hot_keys::recent(&self.hot_keys.lock(), servers::clock::micros())
     }
 
-    /// The keys whose large values have crossed the links to the servers in the last minute.
+    /// The keys whose large values clients have stored or read in the last minute.
     pub fn large_keys(&self) -> BTreeMap<Vec<u8>, Carried> {
         let mut all = BTreeMap::<_, Carried>::new();
         let now = servers::clock::micros();

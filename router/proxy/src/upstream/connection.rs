@@ -41,7 +41,6 @@ use super::window::Window;
 use super::{PendingRequest, closing};
 use crate::counters::ServerCounters;
 use crate::counters::closed::ClosedConnections;
-use crate::counters::large_keys::LARGE_BYTES;
 use crate::net::ready::SocketWaker;
 use crate::net::socket::Socket;
 use crate::timeouts::SHORT_DEFAULT;
@@ -382,21 +381,12 @@ impl ServerConnection {
     pub(crate) fn commit(&mut self, asked: PendingRequest, start: usize, now: Micros) -> bool {
         self.counters.requests.add(1);
         let len_bytes = self.out.len() - start;
-        if len_bytes >= LARGE_BYTES && !asked.op.is_get() {
-            self.count_large(start);
-        }
         let cost = self.window.cost(len_bytes, asked.keys_read());
         let has_room = !self.has_waiting() && (self.window.has_room(cost) || self.flight.is_empty());
         if has_room {
             self.launch(asked, cost, now);
         }
         has_room
-    }
-
-    #[cold]
-    fn count_large(&self, start: usize) {
-        let request = &self.out[start..];
-        (self.counters.large_keys).count_request(request, request.len(), clock::micros());
     }
 
     /// Counts the last request of the send buffer as in flight, and connects if necessary.

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use decisions::serving::Gate as GateState;
 use servers::clock::{self, Micros};
 
-use crate::route::engine::{Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried};
+use crate::route::engine::{
+    Answer, Explanation, Handle, Route, RouteContext, Step, TaskContext, Tried, WorkerContext,
+};
 use crate::wire::reply::Reply;
 use crate::wire::request::{OwnedRequest, RequestRef};
 
@@ -122,10 +124,18 @@ impl ClosedRoute {
             cx.sleep(PAUSE_TICK).await;
         }
         match request.op.is_get() {
-            true => Reply::nothing(&request),
+            true => {
+                count_refused_get(&(&request).into(), cx.worker());
+                Reply::nothing(&request)
+            }
             false => refusal(),
         }
     }
+}
+
+/// Its client sees a miss, but no server was asked.
+fn count_refused_get(request: &RequestRef<'_>, worker: &WorkerContext) {
+    worker.counters.refused_gets.add(request.counts_as_get().into());
 }
 
 fn refusal() -> Reply {
@@ -139,6 +149,9 @@ impl Route for ClosedRoute {
         if self.gate.takes_requests() && !cx.explains {
             Step::Task
         } else if cx.request.op.is_get() {
+            if !cx.explains {
+                count_refused_get(cx.request, cx.worker);
+            }
             Step::Nothing
         } else {
             Step::Reply(refusal())

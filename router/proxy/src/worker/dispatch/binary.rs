@@ -283,6 +283,7 @@ impl Core {
             return;
         }
         self.sessions.counters.requests.count(request.op, 1);
+        self.sessions.counters.large_keys.note_request(key, cost);
         if self.calls.worker.hot_keys.seen(key) {
             self.sessions.sample(to, request.op, key, cost);
         }

@@ -242,6 +242,7 @@ impl Core {
             self.sessions.save_echo(to, single);
         }
         self.sessions.counters.requests.count(request.op, 1);
+        self.sessions.counters.large_keys.note_request(key, raw.len());
         if self.calls.worker.hot_keys.seen(key) {
             self.sessions.sample(to, request.op, key, raw.len());
         }
