@@ -31,6 +31,12 @@ pub(super) fn value(outcome: &RunResult, metric: &Metric, view: &View<'_>) -> Op
     metric.value(view)
 }
 
+/// Whether all values are zero, unless that is the worst result, as for a hit rate.
+fn is_no_news(metric: &Metric, values: &[f64]) -> bool {
+    let is_worst = metric.name.starts_with("hit_rate");
+    !is_worst && values.iter().all(|value| *value == 0.0)
+}
+
 /// The figure of exactly this phase or [`scope`], which is also what a threshold judges.
 pub(super) fn of_scope(outcome: &RunResult, scope: &str, metric: &Metric) -> Option<f64> {
     value(outcome, metric, &View::of(outcome, scope, false)?)
@@ -116,7 +122,7 @@ pub(super) fn of_changes(outcome: &RunResult) -> Table {
         });
         let values: Vec<f64> = changes.iter().filter_map(|event| value(event)).collect();
         // Always show `extra_reads`, because zero is an important result.
-        let is_quiet = metric.name != "extra_reads" && values.iter().all(|value| *value == 0.0);
+        let is_quiet = metric.name != "extra_reads" && is_no_news(metric, &values);
         (!values.is_empty()).then(|| Row::of(metric, cells.collect(), is_quiet))
     });
     Table {
@@ -183,7 +189,7 @@ pub(super) fn of_phases(outcome: &RunResult) -> Table {
             .iter()
             .map(|phase| cell(metric, value(phase, false), forecast(phase)));
         let values: Vec<f64> = names.iter().filter_map(|phase| value(phase, false)).collect();
-        let is_quiet = values.iter().all(|value| *value == 0.0);
+        let is_quiet = is_no_news(metric, &values);
         (!values.is_empty()).then(|| Row::of(metric, cells.collect(), is_quiet))
     });
     Table {
@@ -224,6 +230,9 @@ mod tests {
             ("Hit rate", false)
         );
         assert!(row("stale_reads").is_quiet);
+        outcome.measured.run.totals.hits = 0;
+        let rows = of_phases(&sentences::read(&outcome)).rows;
+        assert!(rows.iter().any(|row| row.name == "hit_rate" && !row.is_quiet));
     }
 
     #[test]
