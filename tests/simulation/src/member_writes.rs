@@ -8,8 +8,9 @@ use host::Rule;
 use host::simulation::{self, Dice, Link, Setup, elapsed};
 use tokio::time::{sleep, timeout};
 
+use super::cache_server::CacheServer;
 use super::member_plan::Join;
-use super::member_site::Site;
+use super::member_site::{Host, Site};
 use super::plan::End;
 use super::script::SECOND;
 use super::talk::Talk;
@@ -388,6 +389,23 @@ fn no_write_fails_when_a_slow_member_is_set_aside() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn the_simulation_detects_second_lock_holders_after_a_link_has_broken_while_idle() {
+    among_members(None, async |site| {
+        let meanwhile = async {
+            sleep(12 * SECOND).await;
+            let first = ask_all(&site, 1, "add KEY 0 0 1~x~").await;
+            sleep(3 * SECOND).await;
+            let second = ask_all(&site, 2, "add KEY 0 0 1~y~").await;
+            let is_twice = |(first, second): (&String, &String)| first == "STORED" && second == "STORED";
+            assert!(first.iter().zip(&second).any(is_twice), "{first:?} {second:?}");
+        };
+        site.cut((&[1], &[2]), (Link::Holds, Link::Holds), meanwhile)
+            .await;
+    });
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn only_full_servers_get_keep_alives() {
     among_members(None, async |site| {
         for is_full in [false, true] {
@@ -407,13 +425,13 @@ fn multigets_read_each_key_once_unless_the_servers_are_full() {
     const ROUNDS: usize = 50;
     among_members(None, async |site| {
         let hits = || -> usize {
-            let of_server = |server: &super::world::Server| {
-                let stats = server.process.borrow().ask("stats\r\n");
+            let of_server = |(_, server): &(Host, CacheServer)| {
+                let stats = server.ask("stats\r\n");
                 let mut lines = str::from_utf8(&stats).unwrap().lines();
                 let count = lines.find_map(|line| line.strip_prefix("STAT get_hits "));
                 count.unwrap().parse::<usize>().unwrap()
             };
-            site.world.servers[..3].iter().map(of_server).sum()
+            site.running.borrow().values().map(of_server).sum()
         };
         ask_all(&site, 0, "set KEY 0 0 1~0~").await;
         let multiget = format!(
@@ -427,10 +445,20 @@ fn multigets_read_each_key_once_unless_the_servers_are_full() {
             talk.ask(&multiget, 1).await;
             sleep(5 * SECOND).await;
             let before = hits();
-            talk.ask(&multiget.repeat(ROUNDS), ROUNDS).await;
+            for _ in 0..ROUNDS {
+                assert_eq!(talk.ask(&multiget, 1).await.0.len(), 2 * KEYS + 1);
+            }
             sleep(20 * MS).await;
-            let more = hits() - before - ROUNDS * KEYS;
-            assert_eq!(more > ROUNDS / 2, is_full, "{more} further reads");
+            let reads = hits() - before;
+            println!("{reads} reads");
+            assert!(
+                if is_full {
+                    reads > ROUNDS * KEYS
+                } else {
+                    reads == ROUNDS * KEYS
+                },
+                "{reads} reads"
+            );
         }
     });
 }

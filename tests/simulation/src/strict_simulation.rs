@@ -10,6 +10,38 @@ use super::tests::seeds_or;
 use super::trace::{PRINT, with_logs};
 use super::world::Broken;
 
+/// A fault, a promise that members break under it, and the first seed to try. A link that breaks in both directions
+/// harms only clients that were idle, so `member_writes.rs` has a script for it.
+const DETECTED: [(Fault, Broken, u64); 10] = [
+    (Fault::OneWayLink, Broken::WrongReply, 44),
+    (Fault::WrongMtu, Broken::LostItem, 2),
+    (Fault::TwoMembers, Broken::OldValue, 2),
+    (Fault::TwoRacks, Broken::OldValue, 1),
+    (Fault::EarlierStartsFirst, Broken::OldValue, 0),
+    (Fault::StoppedClocks, Broken::WrongReply, 22),
+    (Fault::RevertedSnapshot, Broken::OldValue, 54),
+    (Fault::TwoStall, Broken::LostItem, 1),
+    (Fault::Crash, Broken::SlowWrites, 0),
+    (Fault::RejectingFlaps, Broken::LostItem, 1),
+];
+/// A change of the code changes what a seed does, so the test goes on to later ones.
+const SEEDS_TRIED: u64 = 300;
+
+#[test]
+#[ignore = "slow without optimisation"]
+fn the_simulation_detects_the_harm_of_each_fault() {
+    let undetected = side_by_side(DETECTED.into_iter(), |(fault, promise, first)| {
+        let breaks = |seed| {
+            run(&fault.plan(seed), None, false)
+                .0
+                .broken
+                .contains_key(&promise)
+        };
+        (!(first..first + SEEDS_TRIED).any(breaks)).then_some(fault)
+    });
+    assert_eq!(Vec::from_iter(undetected.into_iter().flatten()), []);
+}
+
 /// Prints for each fault which seeds break which promise. `FAULT` chooses one fault. A single seed also prints its
 /// plan and what has happened, and takes `TRACE`.
 #[test]
