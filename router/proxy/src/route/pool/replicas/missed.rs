@@ -95,6 +95,10 @@ impl<'m> Missed<'m> {
         self.replicas.iter().any(|known| known.is(replica))
     }
 
+    pub(super) const fn has_announced(&self) -> bool {
+        self.announced > 0
+    }
+
     /// Whether other routers may still read a replica that was announced.
     pub(super) fn has_failed_to_announce(&self) -> bool {
         self.withdrawal.is_some() || self.unrecorded.is_some() && self.owners.ledger().must_survive()

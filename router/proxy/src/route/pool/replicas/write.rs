@@ -101,8 +101,11 @@ struct Write<'m, 't> {
     /// Whether the followers have been claimed, and whether the leader has got a command since.
     is_prepared: bool,
     has_run: bool,
-    /// Whether a member has sent the placeholders of a delete.
+    /// Whether a delete has sent its placeholders after a server may have been announced.
     has_cleared: bool,
+    /// Whether a server was announced before the lease was taken, as for an aborted stage. A repair may have given it the
+    /// item back since.
+    was_announced_early: bool,
     /// Whether the survey cannot be relied on, for example because of a write that takes no leases.
     needs_new_lease: bool,
     /// Whether the value no longer depends on the one before the lease.
@@ -140,6 +143,7 @@ pub(super) async fn write<'m>(
     let request = order.request;
     let lease = KeyLease::of(request, cx);
     let line = Line::of(request, rivals, cx);
+    let was_announced_early = missed.has_announced();
     let work = async {
         let waits = (&lease, &line, order.deadline);
         let requests = (request, order.batch);
@@ -183,6 +187,7 @@ pub(super) async fn write<'m>(
             is_prepared: false,
             has_run: false,
             has_cleared: false,
+            was_announced_early,
             needs_new_lease: slow.is_some() || is_outdated,
             is_replaced: false,
             keeps_expiry: order.purpose == Purpose::Commands,
@@ -492,8 +497,8 @@ impl<'m> Write<'m, '_> {
             if self.missed.withdrawal.is_some() {
                 return None;
             }
-            self.has_cleared = true;
         }
+        self.has_cleared |= self.owners.are_members || self.was_announced_early;
         self.prepare(Whom::Everyone).await;
         if !self.has_plain_writers() {
             return None;
@@ -603,7 +608,11 @@ impl<'m> Write<'m, '_> {
             }
         }
         self.survey.value = None;
-        self.missed.announce(self.request, cx).await;
+        if self.was_announced_early {
+            self.missed.announce_again(self.request, cx).await;
+        } else {
+            self.missed.announce(self.request, cx).await;
+        }
     }
 
     /// Steps 2 and 3 for commands that go to the leader together.
