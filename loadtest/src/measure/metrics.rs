@@ -402,6 +402,7 @@ let minimum = after.minimum?;
         count(v.span.totals.abandoned_writes)
     })
     .better(Lower),
+    metric("fills.failed", "Failed sets after a miss", Count, "Sets after a miss that got an error or no reply. They do not count as failed requests", |v| count(v.span.totals.fill_errors)).better(Lower),
     metric("dropped", "Requests that were not sent", Count, "Requests that were left out because too many earlier ones were waiting for replies", |v| {
         count(v.span.totals.dropped)
     })

@@ -19,9 +19,10 @@ use crate::measure::result::RunResult;
 const WIDTH: usize = 80;
 /// The metrics of the run that its table always shows, and those that it shows unless they are 0.
 const OF_RUN: [&str; 3] = ["hit_rate", "backend.reads", "backend.peak"];
-const UNLESS_ZERO: [&str; 6] = [
+const UNLESS_ZERO: [&str; 7] = [
     "backend.failed",
     "requests.failed",
+    "fills.failed",
     "writes.abandoned",
     "capacity",
     "p50",

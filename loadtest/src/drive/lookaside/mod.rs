@@ -240,8 +240,12 @@ impl Map {
         }
     }
 
+    /// With most servers down, keys have lost all replicas, and members serve none.
     fn is_unreachable(&self, key: u32) -> bool {
-        self.replicas.is_none() && self.unreachable[usize::from(self.owners[key as usize])]
+        match &self.replicas {
+            None => self.unreachable[usize::from(self.owners[key as usize])],
+            Some(nodes) => 2 * nodes.iter().filter(|node| self.unreachable[**node]).count() > nodes.len(),
+        }
     }
 }
 

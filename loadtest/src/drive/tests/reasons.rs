@@ -269,3 +269,29 @@ fn a_key_of_a_replicated_pool_is_lost_with_its_last_copy() {
         assert_eq!((reasons.evicted, reasons.node_cold), (evicted, cold), "{lost:?}");
     }
 }
+
+#[test]
+fn a_miss_is_no_eviction_while_most_servers_of_a_replicated_pool_are_down() {
+    let space = keys(10);
+    let rows: Vec<Row> = (0..3).flat_map(|_| (0..10).map(|key| get(key, &space))).collect();
+    let core = client(replay(&rows), space, Pace::Closed { window: 1 });
+    let (mut bench, mut fakes) = begin(core, Pace::Closed { window: 1 }, 10);
+    let map = bench.core.map_mut();
+    map.replicas = Some(vec![0, 1, 2]);
+    map.router = true;
+    map.owners = vec![0; 10].into();
+    let mut now = 0;
+    while !bench.core.at_mark() {
+        now = run_dry(&mut bench, &mut fakes, now);
+    }
+    for (down, evicted, cold) in [(1, 10, 0), (2, 10, 10)] {
+        bench.core.map_mut().unreachable[down] = true;
+        fakes[0] = Fake::default();
+        bench.core.set_mark(bench.core.issued() + 10);
+        while !bench.core.at_mark() {
+            now = run_dry(&mut bench, &mut fakes, now);
+        }
+        let reasons = bench.core.recorder.totals().misses_by_reason;
+        assert_eq!((reasons.evicted, reasons.node_cold), (evicted, cold), "{down}");
+    }
+}
