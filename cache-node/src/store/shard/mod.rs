@@ -521,6 +521,7 @@ impl Shard {
             }
             self.log.flush(&mut self.arena);
             self.stages.drop_where(|_| true);
+            self.idle_times = IdleTimes::default();
             self.reclaim.restart_expiry_scan();
         }
     }

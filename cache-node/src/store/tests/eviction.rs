@@ -356,4 +356,11 @@ fn the_store_knows_how_long_an_item_that_was_in_use_lasts_without_use() {
         "{seconds} s instead of {expected}"
     );
     assert_eq!(store.idle_eviction_seconds(later(start, 5_000)), None);
+    let now = later(start, 500);
+    store.flush(now, now);
+    assert_eq!(
+        store.idle_eviction_seconds(now),
+        None,
+        "an empty store evicts nothing"
+    );
 }
