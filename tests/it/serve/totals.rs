@@ -174,6 +174,17 @@ fn the_requests_that_a_minority_refuses_are_failed_requests() {
         60.0
     );
     assert!(json("/checks")["failed_seconds_ago"].is_u64());
+    let mut round = 0;
+    eventually(TIMEOUT, "the misses have their reason", || {
+        round += 1;
+        let keys = String::from_iter((0..100).map(|key| format!(" other:{round}:{key}")));
+        assert_eq!(client.ask(&format!("get{keys}")), "END");
+        let misses = json("/misses")["per_second"].take();
+        let of = |reason: &str| misses[reason].as_f64().unwrap_or(0.0);
+        (of("unavailable") > of("unknown") + of("compulsory"))
+            .then_some(())
+            .ok_or(misses.to_string())
+    });
 }
 
 #[test]

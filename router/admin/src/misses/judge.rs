@@ -231,7 +231,9 @@ impl Case<'_> {
         let has_emptied = |loss: &&Loss| {
             let is_ours = matches!(&loss.keys, Keys::OfServers(lost, _) if servers.iter().any(|server| lost.contains(server)));
             let is_later = self.note().is_none_or(|note| note.at <= loss.at);
-            is_ours && is_later && loss.is_certain && loss.reason == Reason::NodeCold
+            // The evictions after a lower limit would have come anyway.
+            let has_same_memory = self.signs.shrunk < Some(loss.at);
+            is_ours && is_later && has_same_memory && loss.is_certain && loss.reason == Reason::NodeCold
         };
         let emptied = self.losses.iter().rfind(has_emptied).map(|loss| loss.mark);
         emptied
@@ -554,6 +556,14 @@ mod tests {
             ),
             (emptied("b:1"), doubtful),
             (emptied("c:1"), None),
+            (
+                emptied("b:1").with(|story| story.signs.shrunk = Some(at(40))),
+                doubtful,
+            ),
+            (
+                emptied("b:1").with(|story| story.signs.shrunk = Some(at(80))),
+                None,
+            ),
             (
                 evicted.clone().after(server("b:1"), Reason::NodeCold, false),
                 None,

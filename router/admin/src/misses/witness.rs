@@ -46,6 +46,8 @@ pub(super) struct Signs {
     pub expired: Option<Tick>,
     pub deleted_by_others: Option<Tick>,
     pub stored_by_others: Option<Tick>,
+    /// When its memory limit was lowered.
+    pub shrunk: Option<Tick>,
     /// When the server was first seen, if it had items by then.
     pub had_items: Option<Tick>,
     /// Whether the server has a sample of its own, and tells what it knows.
@@ -72,6 +74,7 @@ impl Signs {
             expired: self.expired.max(other.expired),
             deleted_by_others: self.deleted_by_others.max(other.deleted_by_others),
             stored_by_others: self.stored_by_others.max(other.stored_by_others),
+            shrunk: self.shrunk.max(other.shrunk),
             had_items: self.had_items.max(other.had_items),
             has_sample: self.has_sample && other.has_sample,
             is_empty: self.is_empty && other.is_empty,
@@ -134,6 +137,10 @@ impl Witness {
         };
         let news = [
             (&mut signs.evicted, gained(|figures| figures.evictions) > 0),
+            (
+                &mut signs.shrunk,
+                restart.is_none() && new.figures.limit_bytes < last.figures.limit_bytes,
+            ),
             (&mut signs.expired, gained(|figures| figures.expirations) > 0),
             (
                 &mut signs.stored_by_others,

@@ -165,6 +165,7 @@ impl Core {
             keys: worker.hot_keys.shared(),
             follower: Follower::new(&shared.registry, &counters),
             is_line_whole: false,
+            is_serving: false,
         };
         let mut limit_bytes = usize::try_from(shared.settings.client_memory).unwrap_or(usize::MAX);
         if shared.settings.member.is_some() {
@@ -258,6 +259,7 @@ impl Core {
     #[cold]
     pub(super) fn follow_gate(&mut self) {
         self.is_open = self.shared.gate.is_open_at(self.began_micros + self.now.0);
+        self.sessions.tally.is_serving = self.is_open;
         self.root = match (&self.recovery, self.is_open) {
             (Some(recovery), _) => Rc::clone(recovery) as Handle,
             (None, true) => Rc::clone(&self.closed.routes.borrow()),

@@ -20,6 +20,8 @@ pub(crate) struct Tally {
     pub follower: Follower,
     /// Whether the last multiget that went to one server as a whole has found all its keys.
     pub is_line_whole: bool,
+    /// Whether the router serves. Otherwise its misses come from no server.
+    pub is_serving: bool,
 }
 
 /// The reply to sampled requests.
@@ -86,7 +88,7 @@ impl Tally {
     }
 
     fn outcome(&self, got: Got<'_>, place: Option<u32>, key: &[u8]) -> Outcome {
-        match (got, place) {
+        let outcome = match (got, place) {
             (Got::Values(reply), Some(_)) if !self.is_line_whole && block_len(reply, key) == 0 => {
                 Outcome::Miss
             }
@@ -100,6 +102,10 @@ impl Tally {
                 None => Outcome::Other,
             },
             (Got::Gathered(_) | Got::Other, _) => Outcome::Other,
+        };
+        match outcome {
+            Outcome::Miss if !self.is_serving => Outcome::Unanswered,
+            outcome => outcome,
         }
     }
 
