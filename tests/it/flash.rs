@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use rustix::process::Signal;
 use tests::{
     client::Client,
+    eventually,
     process::{Process, Program, run_to_end},
     scrape,
 };
@@ -64,6 +65,14 @@ fn held(process: &Process) -> usize {
     held
 }
 
+/// Waits until more than `least` items can be read. While a busy drive does not answer in time, its items are misses.
+fn held_above(process: &Process, least: usize) -> usize {
+    eventually(EXIT_DEADLINE, "the items can be read", || match held(process) {
+        held if held > least => Ok(held),
+        held => Err(format!("{held} of {ITEMS}")),
+    })
+}
+
 #[test]
 #[ignore = "slow"]
 fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
@@ -71,9 +80,8 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
     let mut node = start(directory.path(), &[]);
     fill(&node);
     // Sets do not wait for the drive, so a slow drive can lose some items while they are being written.
-    let before = held(&node);
+    let before = held_above(&node, ITEMS / 2);
     let counted = Client::connect(node.addr()).stat("curr_items");
-    assert!(before > ITEMS / 2, "{before} of {ITEMS}");
     let mut client = Client::connect(node.addr());
     assert_eq!(client.ask("delete key7"), "DELETED");
     stop(&mut node);
@@ -85,8 +93,7 @@ fn items_outlive_memory_and_an_orderly_restart_but_no_crash() {
         after * 100 >= counted * 99,
         "{after} of {counted} after a restart"
     );
-    // A read that the drive does not answer in time is a miss.
-    assert!(held(&node) > before / 2);
+    held_above(&node, before / 2);
     assert_eq!(client.get("key7"), None);
     client.send("lru_crawler metadump all\r\n");
     let mut listed = 0;
