@@ -339,6 +339,10 @@ fn every_option_of_the_manual_exists_under_that_name() {
     for (page, text) in written_pages() {
         for code in code_of(&text) {
             let starts = ["hearth ", "loadtest ", "cargo run -- "];
+            // Without the program's name, this is the command of coreutils.
+            if code.starts_with("install -d ") {
+                continue;
+            }
             let code = starts
                 .iter()
                 .find_map(|start| code.strip_prefix(start))
