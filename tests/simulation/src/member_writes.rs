@@ -421,7 +421,7 @@ fn only_full_servers_get_keep_alives() {
 
 #[test]
 #[ignore = "slow without optimisation"]
-fn multigets_read_each_key_once_unless_the_servers_are_full() {
+fn multigets_send_few_keep_alives_unless_the_servers_are_full() {
     const ROUNDS: usize = 50;
     among_members(None, async |site| {
         let hits = || -> usize {
@@ -449,16 +449,8 @@ fn multigets_read_each_key_once_unless_the_servers_are_full() {
                 assert_eq!(talk.ask(&multiget, 1).await.0.len(), 2 * KEYS + 1);
             }
             sleep(20 * MS).await;
-            let reads = hits() - before;
-            println!("{reads} reads");
-            assert!(
-                if is_full {
-                    reads > ROUNDS * KEYS
-                } else {
-                    reads == ROUNDS * KEYS
-                },
-                "{reads} reads"
-            );
+            let more = hits() - before - ROUNDS * KEYS;
+            assert_eq!(more > ROUNDS, is_full, "{more} further reads");
         }
     });
 }

@@ -108,6 +108,8 @@ pub struct WorkerContext {
     pub attempt: Cell<Attempt>,
     /// Differs from one multiget to the next, and is `None` unless the keys of one are being routed.
     pub multiget: Cell<Option<u64>>,
+    /// How many keys that multiget has left.
+    pub multiget_keys: Cell<usize>,
     /// Whether the request that is being routed is a `set` that leaves a pending delete, because it would take the place
     /// of a get.
     pub sheds_set: Cell<bool>,

@@ -225,6 +225,7 @@ pub(super) fn ask(
         key: 0,
     });
     core.calls.worker.multiget.set(Some(core.multigets_routed));
+    core.calls.worker.multiget_keys.set(get.keys.len());
     let has_nul = screening::has_nul(get.keys.as_wire());
     let mut asked = 0;
     for key in get.keys {

@@ -273,10 +273,7 @@ impl Reads {
             }
             Start::NearOrLeader | Start::Leader => (owners.leader(cx.request), 0),
         };
-        let is_drawn =
-            owners.has_near_owners() && owners.replicas() > 1 && !cx.explains && self.draw() < KEEP_ALIVE;
-        // Each keep-alive takes three requests, which would be most of those of a large multiget.
-        if is_drawn && (cx.worker.multiget.get().is_none() || self.keep_alives.are_needed()) {
+        if owners.has_near_owners() && owners.replicas() > 1 && !cx.explains && self.draws_keep_alive(cx) {
             cx.detach(&repairs.keep_alive);
         }
         let search = Search::from(first.place);
@@ -288,6 +285,18 @@ impl Reads {
         }
         cx.memo = search.memo();
         Step::Attempt(&first.handle, Attempt::new(pool, timeout_ms))
+    }
+
+    /// A keep-alive takes three requests, which would be most of those of a large multiget. While the pool has room, it only
+    /// repairs replicas, so a whole multiget gets as many as one get.
+    #[inline]
+    #[expect(clippy::cast_precision_loss, reason = "the keys of one request")]
+    fn draws_keep_alive(&self, cx: &RouteContext<'_>) -> bool {
+        let drawn = self.draw();
+        drawn < KEEP_ALIVE
+            && (cx.worker.multiget.get().is_none()
+                || self.keep_alives.are_needed()
+                || drawn * (cx.worker.multiget_keys.get() as f64) < KEEP_ALIVE)
     }
 
     #[inline]
