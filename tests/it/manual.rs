@@ -159,6 +159,7 @@ fn each_route_handle_has_an_example_that_the_router_accepts() {
 fn each_configuration_of_the_manual_is_accepted() {
     let mut all = Vec::new();
     pages(&root().join("docs"), &mut all);
+    pages(&root().join("ops/runbook"), &mut all);
     let mut configurations = 0;
     for page in all {
         let text = fs::read_to_string(&page).expect("a page");

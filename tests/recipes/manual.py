@@ -43,7 +43,9 @@ def untested() -> list[tuple[str, str]]:
 
 
 def file_of(page: str) -> Path:
-    """A page is a file of docs/, or the README of the repository."""
+    """A page is a file of docs/, one of the runbook, or the README of the repository."""
+    if page.startswith("runbook/"):
+        return DOCS.parent / "ops" / page
     return DOCS.parent / page if page == README else DOCS / page
 
 

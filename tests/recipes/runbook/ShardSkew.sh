@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+export ROUTER_ADMIN=127.0.0.1:9311
 servers 127.0.0.1:11211
 block NearCacheRoute >router.json
 enter 'hearth router -p 11311 -t 1 -c router.json --admin 127.0.0.1:9311 &'
