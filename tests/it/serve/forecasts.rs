@@ -101,7 +101,7 @@ fn the_dashboard_forecast_and_resize_count_full_members_as_their_clients_do() {
         servers.iter().any(|reply| reply.starts_with("ME"))
     };
     let held = (0..KEYS).filter(has_item).map(|_| 1.0).sum::<f64>();
-    let resize = command_of("start/your-numbers.md", "hearth resize --to");
+    let resize = command_of("operate/forecast.md", "hearth resize --to");
     let answer: Value = serde_json::from_str(&site.hearth(1, &format!("{resize} --json"))).expect("JSON");
     assert!(
         (number(&answer["numbers"]["items"]) / held - 1.0).abs() < 0.08,

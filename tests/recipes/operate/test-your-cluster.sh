@@ -1,4 +1,18 @@
 # shellcheck shell=bash
+# As they stand, the first commands take minutes. So they are simulated here, and most are shortened.
+short='s/$/ --dry-run --no-thresholds --time-scale 0.05/'
+run builtin:members 's/$/ --dry-run/'
+says 'members=true is better'
+run builtin:ttl 's/$/ --dry-run --no-thresholds --set load.rate=500 --set workload.keys=2000/'
+says 'ttl-jitter=10% is better: most database reads in one second'
+run 'lose-node --vary' "$short"
+says 'copies=2 is better: extra database reads 0 '
+
+block 'name = "mine"' >mine.toml
+run 'run mine.toml' "$short"
+says 'members=true is better' 'copies=2 is better'
+if has_said 'no effect'; then fail "a setting has no effect"; fi
+
 servers 10.0.0.1:11211 10.0.0.2:11211 10.0.0.3:11211
 enter 'hearth router -p 11211 --sharded a=10.0.0.1:11211,b=10.0.0.2:11211 --admin 127.0.0.1:9311 &'
 router=$!
