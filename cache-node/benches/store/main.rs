@@ -1,6 +1,6 @@
 //! Store benchmarks: bytes per item, CPU per operation, longest pause, and hit rates compared with memcached
 //! at equal memory. Run `cargo bench -p cache-node --bench store -- COMMAND`. Results are explained in
-//! docs/reference/performance.md.
+//! docs/reference/benchmarks.md.
 
 #![expect(
     clippy::cast_possible_truncation,
