@@ -20,10 +20,10 @@ a_client_reads_what_it_wrote() { # a_client_reads_what_it_wrote WORDS_OF_THE_QUE
 }
 
 # Each server of a list but the last is down.
-the_urls_of_the_page_about_switchovers_lead_to_the_primary() { # … SCHEME
+the_urls_of_the_main_page_lead_to_the_primary() { # … SCHEME
   local url urls
   addresses 127.0.0.1=db.example.com 127.0.0.2=db1.example.com 127.0.0.1=db2.example.com
-  urls=$("$ROOT/tests/recipes/manual.py" operate/database-switchover.md "$1" | grep "^$1")
+  urls=$("$ROOT/tests/recipes/manual.py" operate/database.md "$1" | grep "^$1")
   for url in $urls; do
     enter "hearth router -p 11312 --sharded 127.0.0.1:11211 --admin 127.0.0.1:9312 --invalidation-rules rules.toml --database '${url/:5433/:5432}' &"
     reads_the_log 9312

@@ -22,7 +22,7 @@ a_changed_row_loses_its_keys
 run 9311/changes
 says '"role": "reader"' '"rule_problems": \[\]'
 a_client_reads_what_it_wrote @@last_gtid
-# They are in operate/database-switchover.md.
-the_urls_of_the_page_about_switchovers_lead_to_the_primary mysql://
+# They are in operate/database.md.
+the_urls_of_the_main_page_lead_to_the_primary mysql://
 run 'DROP USER'
 prints '^0' sql "SELECT count(*) FROM mysql.user WHERE user = 'cache'"

@@ -17,6 +17,7 @@ an_awkward_table_is_refused() { # an_awkward_table_is_refused COLUMNS WORDS…
 }
 
 follow_the_page() { # follow_the_page VERSION FURTHER_COLUMNS
+  local words
   # The user postgres may be unable to enter the checkout.
   mkdir "programs-$1" && mount --bind "$target/postgresql-$1" "programs-$1"
   export PATH=$PWD/programs-$1/bin:$PATH PGHOST=$PWD/db-$1 PGUSER=postgres
@@ -31,7 +32,7 @@ follow_the_page() { # follow_the_page VERSION FURTHER_COLUMNS
   run wal_level
   postgres restart
   run 'CREATE ROLE'
-  run 'REPLICA IDENTITY'
+  run 'FULL; EXPLAIN'
   run 'CREATE PUBLICATION'
   [ "$1" -lt 18 ] || run 'PostgreSQL 18 or newer'
   run 'ADD TABLE'
@@ -42,18 +43,16 @@ follow_the_page() { # follow_the_page VERSION FURTHER_COLUMNS
   a_client_reads_what_it_wrote pg_current_wal_insert_lsn
   run pg_size_pretty
   says 'hearth \| [tf] \| [0-9]+ '
-  run pg_drop_replication_slot
+  run 'DROP PUBLICATION'
   prints '^0 $' sql 'SELECT count(*) FROM pg_replication_slots'
 
   sql "CREATE TABLE orders (id int) PARTITION BY RANGE (id); CREATE PUBLICATION hearth"
   sql "SELECT pg_create_logical_replication_slot('hearth', 'test_decoding')" >/dev/null
-  PYTHONPATH=$ROOT/tests/recipes python3 -B - "$1" <<'END' | psql -q shop -v ON_ERROR_STOP=1 >/dev/null
-import manual, re, sys
-for block in manual.blocks("reference/database-postgresql-tables.md"):
-    oldest = re.match(r".* (\d+) or newer\n", block.text)
-    if block.language == "sql" and (not oldest or int(oldest[1]) <= int(sys.argv[1])):
-        print(block.text)
-END
+  {
+    [ "$1" -lt 12 ] || block pg_partition_tree
+    for words in timezone 'USING INDEX' pg_create_logical confirmed_flush_lsn "slot('hearth');"; do block "$words"; done
+  } >statements.sql
+  psql -q shop -v ON_ERROR_STOP=1 -f statements.sql >/dev/null
   prints '^hearth2.pgoutput $' sql 'SELECT slot_name, plugin FROM pg_replication_slots'
 }
 
@@ -64,7 +63,7 @@ postgres -m immediate stop
 stop_all
 
 follow_the_page 18 ', lowered text GENERATED ALWAYS AS (lower(mail)) STORED'
-an_awkward_table_is_refused 'id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) VIRTUAL' 'REPLICA IDENTITY' 'ADD TABLE'
-# They are in operate/database-switchover.md.
-the_urls_of_the_page_about_switchovers_lead_to_the_primary postgres://
+an_awkward_table_is_refused 'id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) VIRTUAL' 'FULL; EXPLAIN' 'ADD TABLE'
+# They are in operate/database.md.
+the_urls_of_the_main_page_lead_to_the_primary postgres://
 postgres -m immediate stop

@@ -1,4 +1,7 @@
 # shellcheck shell=bash
+elsewhere postgres:// tests/recipes/operate/database-postgresql.sh
+elsewhere mysql:// tests/recipes/operate/database-mysql.sh
+
 run --row-keys
 says user:7 mail:ann@example.com
 

@@ -1,3 +1,0 @@
-# shellcheck shell=bash
-elsewhere postgres:// tests/recipes/operate/database-postgresql.sh
-elsewhere mysql:// tests/recipes/operate/database-mysql.sh
