@@ -57,6 +57,7 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
         "SECURITY.md",
         "CHANGELOG.md",
         "tests/UNTESTED.md",
+        "tests/stored/README.md",
     ]
     .iter()
     .map(|name| root().join(name))

@@ -1,4 +1,4 @@
-//! The bytes of a marker at its server. `docs/reference/stored-formats.md` lists the formats.
+//! The bytes of a marker at its server. `tests/stored/README.md` lists the formats.
 
 use super::{Connection, Content, Deleter, LISTED_MAX, Marker, Miss, SPARE_STORES, State, SuspectStores};
 
