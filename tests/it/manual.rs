@@ -56,6 +56,7 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
         "CONTRIBUTING.md",
         "SECURITY.md",
         "CHANGELOG.md",
+        "tests/CONFORMANCE.md",
         "tests/UNTESTED.md",
         "tests/stored/README.md",
     ]
