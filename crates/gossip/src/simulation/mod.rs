@@ -1,5 +1,5 @@
 //! Simulates clusters of real members on a network with loss, delay and partitions, driven by a random seed.
-//! This prints the table in `docs/how-it-works/discovery.md`:
+//! This prints the table in `docs/operate/discovery.md`:
 //!
 //! ```sh
 //! cargo test --release -p gossip -- --ignored --nocapture table_of_100
@@ -411,7 +411,7 @@ fn false_deaths_an_hour(count: usize, faults: Faults, time: Duration) -> f64 {
     f64::from(cluster.false_deaths()) * 3600.0 / time.as_secs_f64()
 }
 
-/// Prints the figures in `docs/how-it-works/discovery.md` for a cluster of `count` members.
+/// Prints the figures in `docs/operate/discovery.md` for a cluster of `count` members.
 fn print_row(count: usize) {
     // Use fewer rounds for large clusters.
     let (rounds, deaths) = match count {
