@@ -1,5 +1,5 @@
-//! Checks that every link in the manual has a target, that every page is in the summary, and that the router
-//! accepts every example configuration.
+//! Checks that every link in the manual has a target, that every page is in the summary of its book, and that
+//! the router accepts every example configuration.
 
 use std::{
     fs,
@@ -100,19 +100,26 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
 }
 
 #[test]
-fn every_page_is_in_the_summary() {
+fn every_page_is_in_the_summary_of_its_book() {
     let docs = root().join("docs");
-    let summary = fs::read_to_string(docs.join("SUMMARY.md")).expect("the summary");
+    let summary = |path: &str| fs::read_to_string(docs.join(path)).expect("the summary");
+    let manual = summary("SUMMARY.md");
+    let contributors = summary("contributors/SUMMARY.md");
+    let is_listed = |name: &str| match name.split_once('/') {
+        Some(("contributors", page)) => contributors.contains(&format!("]({page})")),
+        Some(("how-it-works" | "decisions" | "model", _)) => contributors.contains(&format!("](../{name})")),
+        _ => manual.contains(&format!("]({name})")),
+    };
     let mut all = Vec::new();
     pages(&docs, &mut all);
     let names = all
         .iter()
         .filter_map(|page| page.strip_prefix(&docs).ok()?.to_str());
     let missing: Vec<&str> = names
-        .filter(|name| *name != "SUMMARY.md")
-        .filter(|name| !summary.contains(&format!("]({name})")))
+        .filter(|name| !name.ends_with("SUMMARY.md"))
+        .filter(|name| !is_listed(name))
         .collect();
-    assert!(missing.is_empty(), "not in SUMMARY.md: {missing:?}");
+    assert!(missing.is_empty(), "not in its SUMMARY.md: {missing:?}");
 }
 
 /// Validates a configuration with `router --check-config`, which opens no connections.
