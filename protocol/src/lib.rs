@@ -76,6 +76,8 @@ mod parse;
 
 mod decoder;
 
+pub mod token;
+
 pub mod stage;
 mod stored_number;
 

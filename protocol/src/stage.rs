@@ -4,8 +4,8 @@
 //! can frame it, and any other server answers it without an effect.
 //!
 //! ```text
-//! ms LEASE 23 ME T-1 F1213355091      the client flags mark it as a step
-//! prepare 92 0                        the verb, the id of the write, and a number
+//! ms LEASE 38 ME T-1 F1213355091      the client flags mark it as a step
+//! prepare 92 1799000000000000         the verb, the id of the write, and a number: here its time
 //! incr k 1                            the client's command, or its key
 //!
 //! VA 3 Os h1                          staged, and there was an item
@@ -18,6 +18,7 @@ use bytes::{BufMut as _, BytesMut};
 
 use crate::encode::{self, CRLF};
 use crate::meta::{self, Code};
+use crate::token::Token;
 
 /// The client flags of the `ms` that carries a step.
 pub(crate) const STEP_FLAGS: u32 = u32::from_be_bytes(*b"HRTS");
@@ -66,10 +67,17 @@ pub fn resembles_step(set: &meta::Set<'_>) -> bool {
 pub enum Step<'a> {
     /// Takes the lease, and keeps the result of the command as the key's stage, which hides the item.
     Prepare {
-        /// The id of the stage, and the cas unique of the lease.
-        id: u64,
+        /// Its id is that of the stage, and the cas unique of the lease.
+        token: Token,
         /// The client's request.
         command: &'a [u8],
+    },
+    /// Takes the lease for the leader path.
+    Take {
+        /// Its id is the cas unique of the lease.
+        token: Token,
+        /// The server refuses all earlier tokens from now on, and breaks such a one if it is idle.
+        floor: u64,
     },
     /// Applies the stage, and releases the lease.
     Commit {
@@ -108,8 +116,10 @@ pub enum Step<'a> {
 impl<'a> Step<'a> {
     /// Appends the request that carries this step. `lease` is the name of the key's lease.
     pub fn encode(&self, out: &mut BytesMut, lease: &[u8]) {
+        let mut text = itoa::Buffer::new();
         let (verb, id, number, rest): (&[u8], u64, u64, &[u8]) = match *self {
-            Self::Prepare { id, command } => (b"prepare ", id, 0, command),
+            Self::Prepare { token, command } => (b"prepare ", token.id, token.time_us, command),
+            Self::Take { token, floor } => (b"take ", token.id, token.time_us, text.format(floor).as_bytes()),
             Self::Commit { id, ttl, key } => (b"commit ", id, ttl.unwrap_or(0).into(), key),
             Self::Abort { id, key } => (b"abort ", id, 0, key),
             Self::Adopt { id, lease, key } => (b"adopt ", id, lease, key),
@@ -144,12 +154,17 @@ impl<'a> Step<'a> {
         let id: u64 = parse(words.next()?)?;
         let number: u64 = parse(words.next()?)?;
         let is_key = crate::Key::new(rest).is_ok();
+        let token = Token { id, time_us: number };
         Some(match verb {
             b"read" => Self::Read {
                 seen: is_id(id).then_some(id),
                 command: rest,
             },
-            b"prepare" if is_id(id) => Self::Prepare { id, command: rest },
+            b"prepare" if is_id(id) => Self::Prepare { token, command: rest },
+            b"take" if is_id(id) => Self::Take {
+                token,
+                floor: parse(rest)?,
+            },
             b"commit" if is_key => Self::Commit {
                 id,
                 ttl: u32::try_from(number).ok().filter(|ttl| *ttl > 0),
@@ -200,6 +215,11 @@ pub enum Answer<'a> {
         /// The reply for the client.
         reply: &'a [u8],
     },
+    /// `take` has got the lease.
+    Taken,
+    /// The token is too old, or an idle one has the lease. Nothing was taken. The router must ask all replicas again with this
+    /// floor, and with a token that is not below it.
+    Floor(u64),
     /// The item refuses an `add` or a `cas`. Nothing was taken.
     Refused,
     /// Another write has the lease or the key. Nothing was taken.
@@ -237,11 +257,13 @@ pub enum Answer<'a> {
 }
 
 impl<'a> Answer<'a> {
-    /// Appends this answer as a meta reply, whose flag `O` names it. Without a value it is an `NS`, from which a
-    /// router that has timed out sees that nothing was stored.
+    /// Appends this answer as a meta reply, whose flag `O` names it. One that has neither a value nor a lease is an
+    /// `NS`, from which a router that has timed out sees that nothing was stored.
     pub fn encode(&self, out: &mut BytesMut) {
         let (name, data) = match *self {
             Self::Staged { reply, .. } => (b's', Some(reply)),
+            Self::Taken => (b't', None),
+            Self::Floor(_) => (b'f', None),
             Self::Refused => (b'r', None),
             Self::Busy => (b'b', None),
             Self::Declined => (b'd', None),
@@ -256,6 +278,7 @@ impl<'a> Answer<'a> {
         };
         match data {
             Some(data) => encode::meta::begin_value(out, data.len()),
+            None if *self == Self::Taken => encode::meta::begin_reply(out, Code::Hd),
             None => encode::meta::begin_reply(out, Code::Ns),
         }
         encode::meta::flag_bytes(out, b'O', &[name]);
@@ -275,6 +298,7 @@ impl<'a> Answer<'a> {
                 number(b'f', item.map(|item| item.flags.into()));
                 number(b't', item.and_then(|item| item.ttl).map(u64::from));
             }
+            Self::Floor(floor) => number(b'c', Some(floor)),
             Self::Hidden { id, is_abandoned } => {
                 number(b'c', Some(id));
                 number(b'h', Some(is_abandoned.into()));
@@ -305,6 +329,8 @@ impl<'a> Answer<'a> {
                 ttl: ttl(),
                 reply: reply.data?,
             },
+            b"t" => Self::Taken,
+            b"f" => Self::Floor(parse(reply.flag(b'c')?)?),
             b"r" => Self::Refused,
             b"b" => Self::Busy,
             b"e" => Self::Ended,
@@ -342,12 +368,14 @@ mod tests {
     #[test]
     fn each_step_is_one_request_that_comes_back_whole() {
         let id = id_of(7);
+        let token = Token { id, time_us: 12 };
         let key = b"a \r\n\xff";
         let command = b"set k 0 0 4\r\n\r\n\r\n\r\n";
         let commit = |ttl| Step::Commit { id, ttl, key };
         let read = |seen| Step::Read { seen, command };
         for step in [
-            Step::Prepare { id, command },
+            Step::Prepare { token, command },
+            Step::Take { token, floor: 11 },
             commit(None),
             commit(Some(54)),
             Step::Abort { id, key },
@@ -398,6 +426,8 @@ mod tests {
                 ttl: Some(54),
                 reply: b"STORED\r\n",
             },
+            Answer::Taken,
+            Answer::Floor(u64::MAX),
             Answer::Refused,
             Answer::Busy,
             Answer::Declined,

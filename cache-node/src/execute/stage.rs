@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use protocol::meta::SetMode;
 use protocol::stage::LEASE_MIN;
+use protocol::token::Token;
 use protocol::{CLAIM_FLAGS, Exptime};
 
 use super::arith::{self, Arith, DIGITS_MAX};
@@ -65,18 +66,24 @@ fn holder(cx: &Context<'_>, name: &[u8]) -> Option<u64> {
     store.get(store.lookup(name), cx.at, Read::Peek, |item| Some(item?.cas()))
 }
 
+/// Takes the lease with this name, and breaks an idle token below `floor`.
+pub(crate) fn take(cx: &Context<'_>, name: &[u8], token: Token, floor: u64) -> Result<(), Unstaged> {
+    let store = cx.store();
+    Ok(store.take_lease(store.lookup(name), cx.at, token, floor)?)
+}
+
 /// Takes the lease and stages the write, or does neither. `visit` gets the item of a touch.
 pub(crate) fn prepare(
     cx: &mut Context<'_>,
-    lease: KeyLease<'_>,
+    (name, token): (&[u8], Token),
     write: &Write<'_>,
     visit: impl FnOnce(&Context<'_>, &Item<'_>),
 ) -> Result<Staged, Unstaged> {
     if !cx.node.takes_stages() {
         return Err(Unstaged::Declined);
     }
-    cx.store()
-        .take_lease(cx.store().lookup(lease.name), cx.at, lease.id)?;
+    take(cx, name, token, 0)?;
+    let lease = KeyLease { name, id: token.id };
     let staged = stage(cx, lease.id, write, visit);
     if staged.is_err() {
         lease.release(cx);
@@ -264,10 +271,11 @@ pub(crate) fn abort(cx: &Context<'_>, lease: KeyLease<'_>, key: &[u8]) -> bool {
 
 /// Gives the key's stage the id `new_id`, if the router still has the lease.
 pub(crate) fn adopt(cx: &Context<'_>, lease: KeyLease<'_>, key: &[u8], new_id: u64) -> Adoption {
-    if holder(cx, lease.name) != Some(lease.id) {
+    let store = cx.store();
+    let in_use = store.use_lease(lease.name, cx.at, lease.id);
+    if in_use.is_none() && holder(cx, lease.name) != Some(lease.id) {
         return Adoption::Occupied;
     }
-    let store = cx.store();
     store.adopt(store.lookup(key), cx.at, new_id, cx.node.precise_time())
 }
 

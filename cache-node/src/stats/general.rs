@@ -71,7 +71,8 @@ fn write(node: &Node, mut lines: Lines<'_>) {
     if node.has_stages() {
         lines
             .line(STAT_STAGES, node.staged_keys(Duration::ZERO).len())
-            .line(STAT_OVERDUE, node.staged_keys(LEASE_TTL).len());
+            .line(STAT_OVERDUE, node.staged_keys(LEASE_TTL).len())
+            .line(protocol::token::STAT_BROKEN, node.store.broken_tokens());
     }
     // Routers would take each refused command in `cmd_flush` for a loss of all items.
     if !node.config.flush_enabled {

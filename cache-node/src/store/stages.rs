@@ -1,24 +1,60 @@
-//! The store's interface to the stages of replicated writes. The module `shard::stages` has their rules.
+//! The store's interface to the leases and stages of replicated writes. `shard::leases` and `shard::stages` have
+//! their rules.
 
 use std::time::Duration;
 
-use protocol::stage::LEASE_TTL;
+use protocol::token::Token;
 
 use super::Store;
 use super::api::{Change, Lookup, Read, Seconds, Updated};
-use super::shard::{Adoption, Committed, Item, Needs, Sight, Ticket, Unstaged};
+use super::shard::{Adoption, Committed, Item, Needs, Sight, Ticket, Unstaged, Untaken};
+
+/// Keeps a lease with its token until it is dropped.
+pub(crate) struct LeaseInUse<'a> {
+    store: &'a Store,
+    name: Lookup<'a>,
+    id: u64,
+}
+
+impl Drop for LeaseInUse<'_> {
+    fn drop(&mut self) {
+        let mut shard = self.store.shard(self.name.hash).lock();
+        shard.leases().end_use(self.name, self.id);
+    }
+}
 
 impl Store {
-    /// Takes the lease with this name for the stage `id`, unless a router has it in any way.
-    pub(crate) fn take_lease(&self, name: Lookup<'_>, now: Seconds, id: u64) -> Result<(), Unstaged> {
-        let ttl = u32::try_from(LEASE_TTL.as_secs()).unwrap_or(u32::MAX);
-        let expires = Seconds(now.0.saturating_add(ttl));
-        self.shard(name.hash).lock().take_lease(name, now, id, expires)
+    /// Takes the lease with this name, unless a router has it in any way. It breaks an idle token below `floor`.
+    pub(crate) fn take_lease(
+        &self,
+        name: Lookup<'_>,
+        now: Seconds,
+        token: Token,
+        floor: u64,
+    ) -> Result<(), Untaken> {
+        self.shard(name.hash).lock().take_lease(name, now, token, floor)
     }
 
-    /// Releases the lease with this name if the stage `id` has it.
+    /// Returns `None` unless the token `id` holds the lease with this name.
+    pub(crate) fn use_lease<'a>(&'a self, name: &'a [u8], now: Seconds, id: u64) -> Option<LeaseInUse<'a>> {
+        let name = self.lookup(name);
+        let is_held = self.shard(name.hash).lock().leases().begin_use(name, now, id);
+        is_held.then(|| LeaseInUse {
+            store: self,
+            name,
+            id,
+        })
+    }
+
+    /// Releases the lease with this name if the token `id` has it.
     pub(crate) fn release_lease(&self, name: Lookup<'_>, id: u64) {
-        self.shard(name.hash).lock().release_lease(name, id);
+        self.shard(name.hash).lock().leases().release(name, id);
+    }
+
+    /// How many tokens were broken.
+    pub(crate) fn broken_tokens(&self) -> u64 {
+        let broken = self.shards.iter().map(|shard| shard.0.lock().leases().broken());
+        broken.sum()
     }
 
     /// Keeps the change that `decide` returns as the key's stage, which hides the item.

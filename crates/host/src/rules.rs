@@ -91,6 +91,7 @@ pub enum Rule {
     SilentStagesAreExcluded,
     GetsAwaitStages,
     WritesRecoverStages,
+    TokensAreChecked,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

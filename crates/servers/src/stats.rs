@@ -91,6 +91,8 @@ pub struct ServerStats {
     pub forgotten_items: Option<u64>,
     /// Whether the server takes staged writes.
     pub has_stages: bool,
+    /// Whether its leases have tokens.
+    pub has_tokens: bool,
     /// Whether the server has the command `hearth count`.
     pub has_counters: bool,
     /// The stages that no router has ended in time.
@@ -207,6 +209,7 @@ impl ServerStats {
             "hearth_forgotten_items" => self.forgotten_items = number(),
             "hearth_counters" => self.has_counters = true,
             STAT_STAGES => self.has_stages = true,
+            protocol::token::STAT_BROKEN => self.has_tokens = true,
             STAT_OVERDUE => self.overdue_stages = count(),
             "hearth_sample_level" => self.sample_level = value.parse().ok(),
             "hearth_sample_restored" => self.is_sample_restored = true,

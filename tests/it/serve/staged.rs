@@ -148,7 +148,8 @@ fn abandon_set(site: &Site, key: &str, value: &str) {
 /// Leaves a command staged at both servers, as a router does that dies after its reply.
 fn abandon(site: &Site, key: &str, command: &str) {
     let id = u64::MAX;
-    let step = format!("prepare {id} 0\r\n{command}\r\n");
+    let time_us = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();
+    let step = format!("prepare {id} {time_us}\r\n{command}\r\n");
     let request = format!("ms hearth.turn.{key} {} ME T-1 F1213355091\r\n{step}", step.len());
     for number in site.running.keys() {
         let answer = Client::connect(site.linked(*number)).ask(&request);

@@ -407,7 +407,7 @@ impl Running {
                 Some(name) if name.starts_with("contents_") && self.kind != ServerKind::Memcached => {
                     own += line
                 }
-                Some(STAT_STAGES | STAT_OVERDUE)
+                Some(STAT_STAGES | STAT_OVERDUE | protocol::token::STAT_BROKEN)
                     if self.server.stages.is_on && self.kind != ServerKind::Memcached =>
                 {
                     own += line

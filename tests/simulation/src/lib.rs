@@ -84,6 +84,7 @@ mod saved;
 mod second_tries;
 mod stranded;
 mod tests;
+mod tokens;
 mod too_old;
 
 mod members;

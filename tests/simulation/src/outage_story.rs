@@ -155,7 +155,9 @@ async fn happen(site: &Site, users: &Users, outage: Outage, all: &[usize]) {
         Outage::Pause { lasts, network_late } => {
             let pause = async {
                 site.world.routers[victim].frozen_until.set(elapsed() + lasts);
-                users.excuse_paused_writes();
+                if !site.world.stages.is_on {
+                    users.excuse_paused_writes();
+                }
                 site.machine(victim).pause();
                 sleep(lasts).await;
                 site.machine(victim).resume();

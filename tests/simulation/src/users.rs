@@ -27,7 +27,7 @@ pub(super) enum Limit {
     SavedDelete,
     /// A failed set removes the item, unless its member was cut off.
     FailedSet,
-    /// A write whose member is paused can overlap the next one.
+    /// On servers without tokens, a write whose member is paused can overlap the next one.
     PausedWrite,
     /// Two members, or a stop of all, are no fault of one machine of three.
     NoMajority,

@@ -14,6 +14,7 @@ mod selection;
 mod stages;
 mod stream;
 mod substitutes;
+mod tokens;
 
 use std::path::Path;
 use std::task::Waker;

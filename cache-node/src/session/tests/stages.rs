@@ -1,28 +1,37 @@
 //! The steps of staged writes, and every other command that can meet a stage.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use placement::selection::Selection;
 use protocol::stage::{Answer, StagedItem, Step, VALUE_MAX_BYTES, id_of};
+use protocol::token::Token;
 use tempfile::TempDir;
 
 use super::Talk;
 use crate::store::Read;
 
-const LEASE: &str = "hearth.turn.1";
+pub(super) const LEASE: &str = "hearth.turn.1";
 const FIRST: u64 = id_of(1);
 const SECOND: u64 = id_of(2);
 const OLD: &str = "set k 7 100 2~10~";
 const NEW: &str = "set k 0 0 3~new~";
 
+/// A token that is later than all before it.
+fn token(id: u64) -> Token {
+    static TIME: AtomicU64 = AtomicU64::new(1);
+    let time_us = TIME.fetch_add(1, Ordering::Relaxed);
+    Token { id, time_us }
+}
+
 impl Talk {
     /// Sends requests in which `~` stands for a line end, and returns the replies in the same form.
-    fn say(&mut self, requests: &str) -> String {
+    pub(super) fn say(&mut self, requests: &str) -> String {
         self.text(&requests.replace('~', "\r\n")).replace("\r\n", "~")
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Vec<u8> {
+    pub(super) fn step(&mut self, step: &Step<'_>) -> Vec<u8> {
         let mut wire = BytesMut::new();
         step.encode(&mut wire, LEASE.as_bytes());
         self.send(&wire).0
@@ -32,7 +41,10 @@ impl Talk {
     fn prepare(&mut self, id: u64, command: &str) -> String {
         let command = command.replace('~', "\r\n");
         let command = command.as_bytes();
-        match Answer::decode(&self.step(&Step::Prepare { id, command })) {
+        match Answer::decode(&self.step(&Step::Prepare {
+            token: token(id),
+            command,
+        })) {
             Answer::Staged { reply, .. } => String::from_utf8_lossy(reply).replace("\r\n", "~"),
             other => format!("{other:?}"),
         }
@@ -173,7 +185,10 @@ fn the_cas_unique_in_the_reply_is_that_of_the_committed_item() {
 fn a_commit_gives_a_set_the_ttl_that_another_replica_has_drawn() {
     let mut talk = Talk::with(|config| config.ttl_jitter = crate::config::Config::default().ttl_jitter);
     let command = b"set k 0 1000 1\r\nx\r\n";
-    let reply = talk.step(&Step::Prepare { id: FIRST, command });
+    let reply = talk.step(&Step::Prepare {
+        token: token(FIRST),
+        command,
+    });
     assert!(matches!(
         Answer::decode(&reply),
         Answer::Staged {
@@ -425,7 +440,11 @@ fn stages_have_a_memory_limit_and_outlast_evictions() {
         let id = id_of(10 + number);
         let command = command.as_bytes();
         let mut wire = BytesMut::new();
-        Step::Prepare { id, command }.encode(&mut wire, format!("lease:{number}").as_bytes());
+        Step::Prepare {
+            token: token(id),
+            command,
+        }
+        .encode(&mut wire, format!("lease:{number}").as_bytes());
         if Answer::decode(&talk.send(&wire).0) != Answer::Declined {
             staged_bytes += value.len();
         }
@@ -439,12 +458,16 @@ fn stages_have_a_memory_limit_and_outlast_evictions() {
 fn all_shards_share_the_memory_for_stages_and_get_it_back() {
     let mut talk = Talk::new();
     let value = "v".repeat(60_000);
-    for _flushes in 0..3 {
+    for flushes in 0..3 {
         for number in 0..30 {
             let command = format!("set other:{number} 0 0 {}\r\n{value}\r\n", value.len());
             let command = command.as_bytes();
             let mut wire = BytesMut::new();
-            Step::Prepare { id: FIRST, command }.encode(&mut wire, format!("lease:{number}").as_bytes());
+            Step::Prepare {
+                token: token(FIRST),
+                command,
+            }
+            .encode(&mut wire, format!("lease:{flushes}:{number}").as_bytes());
             assert_ne!(Answer::decode(&talk.send(&wire).0), Answer::Declined, "{number}");
         }
         assert_eq!(talk.stages(), 30);

@@ -14,6 +14,7 @@ use miss_reason::Futile;
 use protocol::encode::response as reply;
 use protocol::meta::KeyScratch;
 use protocol::stage::is_step;
+use protocol::token::{BROKEN, Guard};
 use protocol::{Get, ProtocolError, Request, RequestDecoder, RequestLimits, Step};
 use tracing::{Level, enabled, trace};
 
@@ -41,6 +42,8 @@ pub(super) struct TextSession {
     /// A parsed `hearth` command and the length of its line. It is executed after the current batch of requests.
     command: Option<Box<(hearth::Command, usize)>>,
     selection: Option<Box<selection::State>>,
+    /// The token that the next request needs, and the name of its lease.
+    guard: Option<Box<(u64, Vec<u8>)>>,
 }
 
 impl TextSession {
@@ -53,6 +56,7 @@ impl TextSession {
             registration: None,
             command: None,
             selection: None,
+            guard: None,
         }
     }
 
@@ -131,6 +135,7 @@ impl TextSession {
                 log_line(cx.client, &run.input[run.at..]);
             }
             let ended = match &step {
+                _ if self.guard.is_some() => self.step_under_guard(cx, &step, &mut run, out),
                 Step::Request {
                     request: Request::Get(get),
                     consumed,
@@ -241,6 +246,37 @@ impl TextSession {
         }
     }
 
+    /// Like [`Self::step`], but runs a request only while the guard's token holds its lease. A request that must wait for
+    /// more input, flash or memory keeps its guard, so the token is checked again.
+    #[inline(never)]
+    fn step_under_guard(
+        &mut self,
+        cx: &mut Context<'_>,
+        step: &Step<'_>,
+        run: &mut ServeState<'_>,
+        out: &mut BytesMut,
+    ) -> Option<Next> {
+        let (Step::Request { consumed, .. } | Step::Reject { consumed, .. }) = step else {
+            return self.step(cx, step, run, out);
+        };
+        let guard = self.guard.take()?;
+        let (id, lease) = &*guard;
+        let node = cx.node;
+        let Some(in_use) = node.store.use_lease(lease, cx.at, *id) else {
+            out.extend_from_slice(BROKEN);
+            run.at += consumed;
+            run.requests += 1;
+            return None;
+        };
+        let before = run.at;
+        let next = self.step(cx, step, run, out);
+        drop(in_use);
+        if run.at == before {
+            self.guard = Some(guard);
+        }
+        next
+    }
+
     /// Handles one result of the text request decoder. Returning `Some` ends the batch of requests.
     #[inline(always)]
     fn step(
@@ -261,6 +297,14 @@ impl TextSession {
             }
             Step::Oversized { consumed, .. } if self.rights == Rights::Read => {
                 run.at += consumed;
+                return None;
+            }
+            Step::Request {
+                request: Request::MetaGet(get),
+                consumed,
+            } if let Some(guard) = Guard::of(get) => {
+                run.at += consumed;
+                self.guard = Some(Box::new((guard.id, guard.lease.to_vec())));
                 return None;
             }
             Step::Request {

@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use protocol::encode::response as reply;
 use protocol::meta::{self as asked, KeyScratch};
 use protocol::stage::{Answer, StagedItem, Step};
+use protocol::token::Token;
 use protocol::{CLAIM_FLAGS, Request};
 use smallvec::SmallVec;
 
@@ -20,11 +21,11 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
     let name = request.key.wire();
     let lease = |id| KeyLease { name, id };
     match Step::decode(request.data) {
-        Some(Step::Prepare { id, command }) => {
+        Some(Step::Prepare { token, command }) => {
             // The answer begins with the length of the reply, so that is written first, and moved.
             let start = out.len();
             let staged = match protocol::request(command) {
-                Some(command) => prepare(cx, lease(id), &command, out),
+                Some(command) => prepare(cx, (name, token), &command, out),
                 None => Err(Unstaged::Declined),
             };
             let reply = SmallVec::<[u8; 64]>::from_slice(&out[start..]);
@@ -35,12 +36,14 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
                     ttl: staged.ttl,
                     reply: &reply,
                 },
-                Err(Unstaged::Busy) => Answer::Busy,
-                Err(Unstaged::Refused) => Answer::Refused,
-                Err(Unstaged::Declined) => Answer::Declined,
+                Err(unstaged) => refusal(unstaged),
             };
             answer.encode(out);
         }
+        Some(Step::Take { token, floor }) => match stage::take(cx, name, token, floor) {
+            Ok(()) => Answer::Taken.encode(out),
+            Err(untaken) => refusal(untaken).encode(out),
+        },
         Some(Step::Commit { id, ttl, key }) => {
             if let Some((command, outcome)) = stage::commit(cx, lease(id), key, ttl) {
                 report(cx, key, || action_of(cx, command), &outcome);
@@ -58,10 +61,19 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
     }
 }
 
+const fn refusal(unstaged: Unstaged) -> Answer<'static> {
+    match unstaged {
+        Unstaged::Busy => Answer::Busy,
+        Unstaged::Refused => Answer::Refused,
+        Unstaged::Declined => Answer::Declined,
+        Unstaged::Floor(floor) => Answer::Floor(floor),
+    }
+}
+
 /// Stages a command, and writes the reply that it has after the commit.
 fn prepare(
     cx: &mut Context<'_>,
-    lease: KeyLease<'_>,
+    lease: (&[u8], Token),
     command: &Request<'_>,
     out: &mut BytesMut,
 ) -> Result<Staged, Unstaged> {

@@ -3,6 +3,7 @@
 
 mod arena;
 mod bucket;
+mod by_hash;
 mod evict;
 mod expiry;
 mod forget;
@@ -13,6 +14,7 @@ mod image;
 mod index;
 mod item;
 mod large;
+mod leases;
 mod loans;
 mod pieces;
 mod put;
@@ -49,6 +51,7 @@ use super::geometry::Geometry;
 pub(crate) use self::image::{RestoredShard, ShardImage, ShardReader, Tables};
 pub(super) use self::index::IndexHit;
 pub(super) use self::item::Handle;
+pub(crate) use self::leases::Untaken;
 pub(super) use self::loans::LentValue;
 pub(super) use self::pieces::PARTS_MAX;
 pub(super) use self::put::Drafted;

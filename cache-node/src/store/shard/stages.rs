@@ -2,19 +2,18 @@
 //!
 //! A stage hides its key's item. To all other commands the key is then a placeholder, whose cas unique is the stage's id.
 //! Whatever replaces or deletes the key drops its stage too. A stage is never evicted, and never ends by itself.
-//!
-//! The lease of a stage shows as a placeholder too, so that writes on the leader path wait for it. It expires, but outlasts
-//! evictions and flushes, because its router would not notice such an end.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eviction::Queue;
 use protocol::stage::{LEASE_MIN, VALUE_MAX_BYTES};
+use protocol::token::Token;
 use smallvec::SmallVec;
 
+use super::by_hash::ByHash;
+use super::leases::{Leases, Untaken};
 use super::{Item, ItemValue, Shard, Source, Value, item};
 use crate::staged_command::StagedCommand;
 use crate::store::api::{
@@ -24,9 +23,7 @@ use crate::store::stage_budget::StageBudget;
 
 /// The largest item that a step reads, or touches without its value. It is the default of `-I`.
 const ITEM_MAX_BYTES: usize = 1 << 20;
-/// The most leases of a shard. Each belongs to a stage, or is left by a dead router until it expires.
-const LEASES_MAX: usize = 4096;
-/// A shard's tables keep room for this many stages and leases when they are idle.
+/// A shard's table keeps room for this many stages when it is idle.
 const ENTRIES_KEPT: usize = 256;
 /// How many adopted ids a shard remembers. Their writers ask within seconds, if at all.
 const ADOPTED_MAX: usize = 1024;
@@ -66,6 +63,18 @@ pub(crate) enum Unstaged {
     Refused,
     /// The write needs the leader path.
     Declined,
+    /// See [`Untaken::Floor`].
+    Floor(u64),
+}
+
+impl From<Untaken> for Unstaged {
+    fn from(untaken: Untaken) -> Self {
+        match untaken {
+            Untaken::Busy => Self::Busy,
+            Untaken::Floor(floor) => Self::Floor(floor),
+            Untaken::Full => Self::Declined,
+        }
+    }
 }
 
 /// The item that a stage leaves.
@@ -144,41 +153,13 @@ pub(crate) enum Sight<'a> {
     Unusual,
 }
 
-/// A table by the store's hash of a key, which is already seeded.
-type ByHash<V> = HashMap<u64, V, BuildHasherDefault<Spread>>;
-
-/// Spreads a hash again, because all of a shard's have some bits in common.
-#[derive(Default)]
-struct Spread(u64);
-
-impl Hasher for Spread {
-    fn write(&mut self, _bytes: &[u8]) {
-        unreachable!("the keys are numbers");
-    }
-
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Stages {
     table: ByHash<Stage>,
     budget: Arc<StageBudget>,
     /// The first ids of the latest adopted stages.
     adopted: VecDeque<u64>,
-    /// By the hash of their name.
-    leases: ByHash<Lease>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Lease {
-    id: u64,
-    expires: Seconds,
+    leases: Leases,
 }
 
 impl Stages {
@@ -218,16 +199,10 @@ impl Stages {
         }
     }
 
-    fn drop_expired_leases(&mut self, now: Seconds) {
-        self.leases.retain(|_, lease| now < lease.expires);
-    }
-
     /// The id of the stage or the lease that has this key.
     fn id_at(&self, key: Lookup<'_>, now: Seconds) -> Option<u64> {
-        match self.leases.get(&key.hash) {
-            Some(lease) if now < lease.expires => Some(lease.id),
-            _ => self.of(key).map(|stage| stage.ticket.id),
-        }
+        let of_stage = || self.of(key).map(|stage| stage.ticket.id);
+        self.leases.holder(key, now).or_else(of_stage)
     }
 
     /// Visits the items that the stages would store, so that a list of keys has them too.
@@ -335,34 +310,23 @@ impl Shard {
         self.stages.id_at(key, Seconds(now))
     }
 
-    /// Takes the lease with this name for the stage `id`, unless a router has it in any way.
+    /// Takes the lease with this name, unless a router has it in any way. `floor` counts in either case.
     pub(in crate::store) fn take_lease(
         &mut self,
         name: Lookup<'_>,
         now: Seconds,
-        id: u64,
-        expires: Seconds,
-    ) -> Result<(), Unstaged> {
-        if self.find_alive(name, now.0, false).is_some() || self.stages.id_at(name, now).is_some() {
-            return Err(Unstaged::Busy);
+        token: Token,
+        floor: u64,
+    ) -> Result<(), Untaken> {
+        self.stages.leases.raise_floor(floor);
+        if self.find_alive(name, now.0, false).is_some() || self.stages.of(name).is_some() {
+            return Err(Untaken::Busy);
         }
-        if self.stages.leases.len() >= LEASES_MAX {
-            self.stages.drop_expired_leases(now);
-            return Err(Unstaged::Declined);
-        }
-        self.stages.leases.insert(name.hash, Lease { id, expires });
-        Ok(())
+        self.stages.leases.take(name, now, token, floor)
     }
 
-    pub(in crate::store) fn release_lease(&mut self, name: Lookup<'_>, id: u64) {
-        if self
-            .stages
-            .leases
-            .get(&name.hash)
-            .is_some_and(|lease| lease.id == id)
-        {
-            self.stages.leases.remove(&name.hash);
-        }
+    pub(in crate::store) const fn leases(&mut self) -> &mut Leases {
+        &mut self.stages.leases
     }
 
     /// [`Shard::update`] for a key that has a stage. `change` was decided for the placeholder.
@@ -382,9 +346,8 @@ impl Shard {
             expires: Some(Some(expires)),
             ..
         }) = change
-            && let Some(lease) = self.stages.leases.get_mut(&key.hash)
         {
-            lease.expires = expires;
+            self.stages.leases.renew(key, expires);
         }
         let change = match change {
             Change::Patch(patch) if invalidates(&patch) => Change::Delete,
@@ -396,7 +359,7 @@ impl Shard {
         };
         let cas = apply(self, change)?;
         self.stages.remove(key);
-        self.stages.leases.remove(&key.hash);
+        self.stages.leases.release(key, shown.cas());
         Ok(Updated { result, cas })
     }
 
@@ -630,10 +593,9 @@ impl Shard {
     /// Visits the key of each stage, and the time at which it was prepared.
     pub(in crate::store) fn for_each_stage(&mut self, now: Seconds, mut visit: impl FnMut(&[u8], Duration)) {
         self.flush_if_due(now.0);
-        self.stages.drop_expired_leases(now);
-        // The tables have the size of their busiest moment, which the budget does not count.
+        self.stages.leases.tidy(now);
+        // The table has the size of its busiest moment, which the budget does not count.
         self.stages.table.shrink_to(ENTRIES_KEPT);
-        self.stages.leases.shrink_to(ENTRIES_KEPT);
         for stage in self.stages.table.values() {
             visit(&stage.key, stage.ticket.since);
         }

@@ -29,6 +29,7 @@ pub struct ServerBacklog {
     pub(crate) is_greeted: AtomicBool,
     /// See [`has_stages`].
     pub(crate) has_stages: AtomicBool,
+    pub(crate) has_tokens: AtomicBool,
     /// Set when a client's delete has timed out, until its late reply has had a chance to end the pending delete.
     pub(crate) owes_late_delete: AtomicBool,
     pub(crate) router: RouterBehind,
@@ -61,6 +62,7 @@ impl ServerBacklog {
             is_behind: Arc::default(),
             is_greeted: AtomicBool::new(false),
             has_stages: AtomicBool::new(false),
+            has_tokens: AtomicBool::new(false),
             owes_late_delete: AtomicBool::new(false),
             router: RouterBehind::default(),
             is_set_aside: AtomicBool::new(false),
@@ -129,6 +131,12 @@ impl ServerBacklog {
     #[inline]
     pub fn has_stages(&self) -> bool {
         self.has_stages.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has shown that its leases have tokens.
+    #[inline]
+    pub fn has_tokens(&self) -> bool {
+        self.has_tokens.load(Ordering::Relaxed)
     }
 
     /// Whether the server has or just had pending deletes of any key. It may then lack items, and a router that

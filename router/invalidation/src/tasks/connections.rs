@@ -156,6 +156,8 @@ impl Greeting {
         }
         let has_stages = self.stats.has_stages;
         connection.gate.has_stages.store(has_stages, Ordering::Relaxed);
+        let has_tokens = self.stats.has_tokens;
+        connection.gate.has_tokens.store(has_tokens, Ordering::Relaxed);
         let kind = Kind::of(&self.stats);
         let keeping = match self.stats.has_counters {
             true => Keeping::Node,

@@ -118,6 +118,11 @@ pub trait Route {
         None
     }
 
+    /// Whether this handle passes requests to one server, over any number of connections.
+    fn is_server(&self) -> bool {
+        false
+    }
+
     /// The index of the child that `key` hashes to, if this handle selects by hash.
     fn chosen(&self, _key: &[u8]) -> Option<usize> {
         None

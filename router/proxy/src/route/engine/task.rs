@@ -127,6 +127,8 @@ pub struct WorkerContext {
     pub allowed_wait: Cell<Duration>,
     /// How many recache tokens (meta flag `W`) came in replies that were too late, and no client has got yet.
     pub lost_tokens: Cell<u32>,
+    /// The highest floor that a server has named. The tokens of writes stay above it, even if this machine's clock is behind.
+    pub token_floor: Cell<u64>,
     /// This worker's most requested keys.
     pub hot_keys: HotKeys,
     /// Number of flushes of all servers that went through this process.

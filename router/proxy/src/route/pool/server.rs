@@ -75,6 +75,10 @@ impl Route for ServerRoute {
         })
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn server(&self) -> Option<ServerId> {
         match &*self.connections {
             [only] => Some(only.connection),

@@ -95,6 +95,7 @@ impl OwnedRequest {
             expect: ReplyFormat::Version,
             wire: bytes::Bytes::from_static(protocol::encode::request::VERSION),
             note: self.key.clone(),
+            token: None,
             ..self.clone()
         }
     }

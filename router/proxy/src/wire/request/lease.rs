@@ -1,10 +1,15 @@
 //! The requests with which a router takes the lease to write a key, in a pool with replicas, and waits in line for it.
 //!
-//! The lease is an empty item with the flags of a placeholder, so that no router copies it or shows it to a client.
+//! A `cache-node` keeps the lease under a [token](protocol::token). On other servers it is an empty item with the flags of a
+//! placeholder, so that no router copies it or shows it to a client. Both kinds are renewed and ended in the same way.
+
+use std::num::NonZeroU64;
 
 use bytes::{Bytes, BytesMut};
 use invalidation::lease_of;
 pub(crate) use protocol::stage::LEASE_TTL;
+use protocol::stage::Step;
+use protocol::token::{Guard, Token};
 
 use super::{CLAIM_FLAGS, Op, OwnedRequest, ReplyFormat};
 
@@ -21,7 +26,7 @@ fn line_of(key: &[u8]) -> String {
 impl OwnedRequest {
     /// A request for the item `name`, which goes over the connection of this request's key. As a touch, it leaves no
     /// pending delete if it fails.
-    fn for_lease(&self, name: Bytes, expect: ReplyFormat, wire: String) -> Self {
+    fn for_lease(&self, name: Bytes, expect: ReplyFormat, wire: impl Into<Bytes>) -> Self {
         Self {
             op: Op::Touch,
             key: name,
@@ -39,7 +44,13 @@ impl OwnedRequest {
         self.for_lease(name.into(), ReplyFormat::MetaSet, wire)
     }
 
-    /// Called on the result of [`Self::take_lease`], like the next one.
+    /// Takes the lease under a token. Called on the result of [`Self::take_lease`], like the next two.
+    pub(crate) fn take_token(&self, token: Token, floor: u64) -> Self {
+        let mut wire = BytesMut::new();
+        Step::Take { token, floor }.encode(&mut wire, &self.key);
+        self.for_lease(self.key.clone(), ReplyFormat::MetaSet, wire)
+    }
+
     pub(crate) fn renew_lease(&self) -> Self {
         let wire = format!("touch {} {}\r\n", self.key.escape_ascii(), LEASE_TTL.as_secs());
         self.for_lease(self.key.clone(), ReplyFormat::Touch, wire)
@@ -48,6 +59,16 @@ impl OwnedRequest {
     pub(crate) fn end_lease(&self, cas: u64) -> Self {
         let wire = format!("md {} C{cas}\r\n", self.key.escape_ascii());
         self.for_lease(self.key.clone(), ReplyFormat::MetaDelete, wire)
+    }
+
+    /// Appends the guard that goes before this request if it has a token.
+    pub(super) fn write_guard(&self, id: NonZeroU64, out: &mut BytesMut) {
+        let lease = lease_of(&self.key);
+        let guard = Guard {
+            id: id.get(),
+            lease: lease.as_bytes(),
+        };
+        guard.encode(out);
     }
 
     /// Adds to the number that orders the routers which wait for the lease. Only a router that joins with 1 creates it.

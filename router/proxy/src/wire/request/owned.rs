@@ -1,5 +1,7 @@
 //! A request that owns its bytes, for suspended requests and for tasks.
 
+use std::num::NonZeroU64;
+
 use bytes::{Bytes, BytesMut};
 use protocol::meta::{Base64Scratch, KeyScratch, MetaKey};
 use protocol::{Delete, Exptime, Get, Key, Keys, Request, Store, StoreVerb, Touch};
@@ -26,6 +28,9 @@ pub struct OwnedRequest {
     pub needs_server: bool,
     /// Whether a server was asked for the key of this get before, and has counted it.
     pub is_repeat: bool,
+    /// The id of the token that must hold the key's lease when the server runs this request. Requests that are
+    /// built from it have none.
+    pub token: Option<NonZeroU64>,
 }
 
 impl OwnedRequest {
@@ -46,6 +51,7 @@ impl OwnedRequest {
             routing_prefix: Bytes::new(),
             needs_server: false,
             is_repeat: false,
+            token: None,
         }
     }
 
@@ -83,6 +89,7 @@ impl OwnedRequest {
             routing_prefix: Bytes::new(),
             needs_server: false,
             is_repeat: false,
+            token: None,
         }
     }
 
@@ -125,6 +132,7 @@ impl OwnedRequest {
             routing_prefix: Bytes::new(),
             needs_server: false,
             is_repeat: false,
+            token: None,
         }
     }
 
@@ -160,6 +168,7 @@ impl OwnedRequest {
             expect,
             wire: wire.freeze(),
             note: Bytes::new(),
+            token: None,
             ..self.clone()
         }
     }

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use invalidation::{MARKER_SUFFIX, lease_of};
 use protocol::stage::{Step, VALUE_MAX_BYTES};
+use protocol::token::Token;
 
 use super::{CLAIM_FLAGS, KeyRequest, Op, OwnedRequest, ReplyFormat};
 
@@ -27,14 +28,14 @@ impl<'r> Steps<'r> {
     }
 
     /// The `prepare` of `command`. It has the command's operation and key, so that a late one is fenced like the command.
-    pub(crate) fn prepare(&self, id: u64, command: &OwnedRequest) -> OwnedRequest {
+    pub(crate) fn prepare(&self, token: Token, command: &OwnedRequest) -> OwnedRequest {
         let op = if command.op.is_get() {
             Op::Touch
         } else {
             command.op
         };
         let command = &command.wire;
-        self.carrying(&Step::Prepare { id, command }, op, self.request.key.clone())
+        self.carrying(&Step::Prepare { token, command }, op, self.request.key.clone())
     }
 
     /// Any other step. Like a request for the lease, it leaves no pending delete if it fails.
@@ -56,6 +57,7 @@ impl<'r> Steps<'r> {
             routing_prefix: Bytes::new(),
             needs_server: false,
             is_repeat: false,
+            token: None,
         }
     }
 }

@@ -190,7 +190,12 @@ impl<'a> RequestRef<'a> {
                 out.extend_from_slice(self.line);
             }
             Body::KeyRequest(single) => single.encode(out),
-            Body::Owned(request) => out.put_slice(&request.wire),
+            Body::Owned(request) => {
+                if let Some(id) = request.token {
+                    request.write_guard(id, out);
+                }
+                out.put_slice(&request.wire);
+            }
         }
     }
 

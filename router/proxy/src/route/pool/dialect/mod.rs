@@ -349,6 +349,10 @@ async fn get(direct: &Handle, request: &Rc<OwnedRequest>, cx: &TaskContext) -> R
     let Some((read, added)) = request.asking_for_flags() else {
         return cx.ask(direct, request).await;
     };
+    let read = OwnedRequest {
+        token: request.token,
+        ..read
+    };
     cx.ask(direct, &Rc::new(read)).await.without_flags(added)
 }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use placement::transition::CLAIM_TTL;
 use protocol::{Exptime, REPLACED_EXPIRY_FLAG};
 
+use super::lease::{KeyLease, is_broken};
 use super::missed::Missed;
 use super::replica::{Replica, ask_all};
 use crate::route::engine::TaskContext;
@@ -37,11 +38,18 @@ pub(super) struct Asked<'m> {
     ended: u64,
 }
 
+pub(super) struct Answered<'m> {
+    pub placed: Vec<Placed<'m>>,
+    /// Whether a server has kept its replica, because the write does not hold the lease there.
+    pub lacks_lease: bool,
+}
+
 /// Replaces the replicas on these servers with placeholders. Each comes with what it was seen to hold, if that matters. A
 /// server that was seen without an item keeps what it has got since.
 pub(super) fn ask<'m>(
     replicas: impl Iterator<Item = (&'m Replica, Held)>,
     request: &OwnedRequest,
+    lease: &KeyLease<'m>,
     cx: &TaskContext,
 ) -> Asked<'m> {
     // Like a delete, a placeholder also goes to a server with a pending delete, and costs only a miss if it arrives late.
@@ -62,8 +70,8 @@ pub(super) fn ask<'m>(
             _ => None,
         };
         Some(match conditional.map(as_delete) {
-            Some(placeholder) => (replica, held, replica.ask(&placeholder, cx)),
-            None => (replica, Held::Unknown, replica.ask(over.as_ref()?, cx)),
+            Some(placeholder) => (replica, held, lease.send(replica, &placeholder)),
+            None => (replica, Held::Unknown, lease.send(replica, over.as_ref()?)),
         })
     };
     Asked {
@@ -73,17 +81,22 @@ pub(super) fn ask<'m>(
 }
 
 impl<'m> Asked<'m> {
-    /// Returns the servers that answered.
     pub(super) async fn answered(
         self,
         request: &OwnedRequest,
+        lease: &KeyLease<'m>,
         missed: &mut Missed<'m>,
         cx: &TaskContext,
-    ) -> Vec<Placed<'m>> {
+    ) -> Answered<'m> {
         let mut placed = Vec::with_capacity(self.replies.len());
+        let mut lacks_lease = false;
         let mut changed = Vec::new();
         for (replica, held, reply) in self.replies {
             let reply = reply.await;
+            if is_broken(&reply) {
+                lacks_lease = true;
+                continue;
+            }
             let expiry = if held.is_item() {
                 replaced_expiry(&reply)
             } else {
@@ -115,10 +128,12 @@ impl<'m> Asked<'m> {
             });
         }
         if !changed.is_empty() {
-            let again = ask(changed.into_iter(), request, cx);
-            placed.extend(Box::pin(again.answered(request, missed, cx)).await);
+            let again = ask(changed.into_iter(), request, lease, cx);
+            let again = Box::pin(again.answered(request, lease, missed, cx)).await;
+            placed.extend(again.placed);
+            lacks_lease |= again.lacks_lease;
         }
-        placed
+        Answered { placed, lacks_lease }
     }
 }
 

@@ -79,6 +79,11 @@ impl Replica {
         !self.changes_keys && self.account.has_stages()
     }
 
+    /// Whether the server's leases have [tokens](protocol::token). Routes between the pool and the server would lose them.
+    pub(super) fn has_tokens(&self) -> bool {
+        !self.changes_keys && self.account.has_tokens() && self.handle.is_server()
+    }
+
     /// Whether the server may lack items that the other owners have.
     pub(super) fn is_filling(&self) -> bool {
         self.is_filling.load(Ordering::Relaxed)

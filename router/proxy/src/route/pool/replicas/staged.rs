@@ -22,9 +22,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use placement::PerReplica;
-use protocol::stage::{Answer, LEASE_MIN, Step, id_of};
+use protocol::stage::{Answer, LEASE_MIN, Step};
+use protocol::token::Token;
 use servers::clock::{self, Micros};
 
+use super::lease::new_token;
 use super::missed::Missed;
 use super::owners::Owners;
 use super::replica::{Replica, ask_all, may_have_done};
@@ -129,7 +131,7 @@ struct Write<'m> {
     request: &'m Rc<OwnedRequest>,
     steps: Steps<'m>,
     cx: &'m TaskContext,
-    id: u64,
+    token: Token,
     /// When the write began, in [`clock::micros`]. The worker's own time does not advance within an iteration.
     began_us: u64,
     /// The worker's count of closed connections, and the sum of the replicas' changes, at that time.
@@ -157,7 +159,7 @@ pub(super) async fn write<'m>(
         request,
         steps: Steps::of(request),
         cx,
-        id: id_of(host::random::u64()),
+        token: new_token(cx),
         began_us: clock::micros(),
         ended: cx.connections_ended(),
         changes: changes_of(replicas),
@@ -263,7 +265,7 @@ impl<'m> Write<'m> {
     }
 
     async fn prepare_everywhere(&self) {
-        let prepare = Rc::new(self.steps.prepare(self.id, self.request));
+        let prepare = Rc::new(self.steps.prepare(self.token, self.request));
         let ask = |replica: &'m Replica| (replica, replica.ask(&prepare, self.cx));
         self.gather(self.replicas.iter().copied().map(ask).collect())
             .await;
@@ -308,7 +310,7 @@ impl<'m> Write<'m> {
         let untagged = |replica: &Replica| tagged(unique, self.tag(replica));
         let prepare = |replica: &'m Replica, cas| {
             let command = self.request.with_cas_compared(cas)?;
-            let prepare = Rc::new(self.steps.prepare(self.id, &command));
+            let prepare = Rc::new(self.steps.prepare(self.token, &command));
             Some((replica, replica.ask(&prepare, self.cx)))
         };
         let first = PerReplica::from_iter(prepare(issuer, untagged(issuer)));
@@ -367,7 +369,7 @@ impl<'m> Write<'m> {
             return in_doubt();
         };
         let commit = Rc::new(self.steps.other(&Step::Commit {
-            id: self.id,
+            id: self.token.id,
             ttl,
             key: &self.request.key,
         }));
@@ -392,7 +394,7 @@ impl<'m> Write<'m> {
 
     async fn abort(&self, reason: WritePath, mut missed: Missed<'m>) -> Staged<'m> {
         let abort = Rc::new(self.steps.other(&Step::Abort {
-            id: self.id,
+            id: self.token.id,
             key: &self.request.key,
         }));
         let mut has_witness = false;

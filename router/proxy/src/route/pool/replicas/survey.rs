@@ -115,10 +115,15 @@ impl<'m> Survey<'m> {
                     let followers = everyone
                         .iter()
                         .filter(|replica| !replica.is(leader) && !missed.has(replica));
-                    let placeholders =
-                        placeholders::ask(followers.map(|replica| (*replica, Held::Unknown)), request, cx);
+                    let placeholders = placeholders::ask(
+                        followers.map(|replica| (*replica, Held::Unknown)),
+                        request,
+                        lease,
+                        cx,
+                    );
                     let busy = lease.answered(asked, missed).await;
-                    let placed = placeholders.answered(request, missed, cx).await;
+                    // Step 2 repeats a placeholder that was refused here.
+                    let placed = placeholders.answered(request, lease, missed, cx).await.placed;
                     (Self::of_set(team, leader, placed, missed, began), busy)
                 }
                 None => {
@@ -130,6 +135,10 @@ impl<'m> Survey<'m> {
             if let Some(looked) = looked {
                 looked.await;
             }
+            if busy.is_some() && lease.must_ask_again() {
+                (cx.now() < deadline).then_some(())?;
+                continue;
+            }
             let first = survey.seen.first().map_or(Held::Unknown, |(_, held)| *held);
             let is_refused = |add: &Rc<OwnedRequest>| add.op == Op::Add && first.refusal(add).is_some();
             match busy {
@@ -138,7 +147,7 @@ impl<'m> Survey<'m> {
                 }
                 Some(_) if is_trying => {
                     add_tries += 1;
-                    busy_before = busy;
+                    busy_before = busy.filter(|_| !lease.is_breaking());
                     continue;
                 }
                 None if only_at.is_some() => continue,

@@ -9,6 +9,8 @@
 //! ```
 //! No server shows the old value once any shows the new one, so a get may read any replica.
 //!
+//! Steps 2 and 3 need the lease's token, where the server has tokens. Step 4 needs the placeholder, which the next write replaces.
+//!
 //! | command | difference |
 //! |---|---|
 //! | one that the item refuses | ends after step 1. Owners that lack the item then get [a replica](super::restore) |
@@ -29,11 +31,11 @@ use servers::server::FailureReply;
 
 use super::effect::{effect, is_not_numeric, needs_value};
 use super::holds::Withdrawal;
-use super::lease::KeyLease;
+use super::lease::{KeyLease, is_broken};
 use super::line::Line;
 use super::missed::Missed;
 use super::owners::Owners;
-use super::placeholders::{self, Placed};
+use super::placeholders::{self, Answered, Placed};
 use super::read::Start;
 use super::replica::{Replica, copyable, may_have_done};
 use super::resent_deletes::{ResentDeletes, await_resend, is_plain_delete};
@@ -300,8 +302,8 @@ impl<'m> Write<'m, '_> {
             if is_plain_delete(&request) {
                 self.delete(&request).await;
                 // While the servers change, some writes take no lease.
-                self.may_resend =
-                    requester.filter(|client| client.may_time_out() && !self.owners.is_changing());
+                let may_wait = !self.owners.is_changing() && !self.needs_new_lease;
+                self.may_resend = requester.filter(|client| client.may_time_out() && may_wait);
             } else if let Some(refusal) = refusal {
                 self.refuse(&request, refusal).await;
             } else if self.survey.held.is_item() && matches!(request.op, Op::Get | Op::Gets) {
@@ -416,6 +418,9 @@ impl<'m> Write<'m, '_> {
         if is_invalidation(request) || says_missing && !is_certain {
             self.clear().await;
         }
+        if self.needs_new_lease {
+            return;
+        }
         self.replies
             .push(self.missed.answer_missing(reply, self.owners.ledger()));
     }
@@ -452,11 +457,17 @@ impl<'m> Write<'m, '_> {
             )
         };
         let open = team.everyone().into_iter().filter(is_open);
-        let asked = placeholders::ask(open.map(with_held), self.request, self.cx);
-        let placed = asked.answered(self.request, &mut self.missed, self.cx).await;
-        self.needs_new_lease = guarded.is_some_and(|(first, _)| {
-            !self.missed.has(first) && placed.iter().all(|placed| !placed.replica.is(first))
-        });
+        let asked = placeholders::ask(open.map(with_held), self.request, self.lease, self.cx);
+        let Answered { placed, lacks_lease } = asked
+            .answered(self.request, self.lease, &mut self.missed, self.cx)
+            .await;
+        if lacks_lease {
+            self.lease.note_broken();
+        }
+        self.needs_new_lease = lacks_lease
+            || guarded.is_some_and(|(first, _)| {
+                !self.missed.has(first) && placed.iter().all(|placed| !placed.replica.is(first))
+            });
         self.placed.extend(placed);
         self.is_prepared = true;
         if !spares_leader && !self.needs_new_lease {
@@ -481,7 +492,8 @@ impl<'m> Write<'m, '_> {
 
     /// Removes the item everywhere. No placeholder ends before all stand, so no owner can get the item back from another.
     ///
-    /// Returns whether the leader had the item, if that can differ from what the survey has found.
+    /// Returns whether the leader had the item, if that can differ from what the survey has found. If the write needs a new
+    /// lease afterwards, the item may still be there.
     async fn clear(&mut self) -> Option<bool> {
         if host::without(host::Rule::DeletesClaim) {
             drop(self.lease.release(&self.missed));
@@ -500,7 +512,7 @@ impl<'m> Write<'m, '_> {
         }
         self.has_cleared |= self.owners.are_members || self.was_announced_early;
         self.prepare(Whom::Everyone).await;
-        if !self.has_plain_writers() {
+        if self.needs_new_lease || !self.has_plain_writers() {
             return None;
         }
         let leader = self.survey.leader;
@@ -521,6 +533,9 @@ impl<'m> Write<'m, '_> {
         let held = self.survey.held;
         let before = self.placed.len();
         let at_leader = self.clear().await;
+        if self.needs_new_lease {
+            return;
+        }
         let unclaimable = self.placed[before..]
             .iter()
             .filter(|placed| placed.placeholder.is_none());
@@ -550,6 +565,9 @@ impl<'m> Write<'m, '_> {
     async fn touch(&mut self, run: &[Rc<OwnedRequest>]) {
         let Survey { seen, team, .. } = &self.survey;
         let cx = self.cx;
+        let lease = self.lease;
+        let answered_before = self.replies.len();
+        let mut lacks_lease = false;
         self.keeps_expiry = false;
         let mut having = Vec::from_iter(
             seen.iter()
@@ -564,12 +582,12 @@ impl<'m> Write<'m, '_> {
             having.sort_by_key(|replica| near.is_none_or(|near| !near.is(replica)));
         }
         let plain = Vec::from_iter(run.iter().map(|request| request.without_creating()));
-        let asked = Vec::from_iter(plain.iter().map(|request| having[0].ask(request, cx)));
+        let asked = Vec::from_iter(plain.iter().map(|request| lease.send(having[0], request)));
         let bare = run.last().and_then(|last| last.bare_touch()).map(Rc::new);
         let others = bare.iter().flat_map(|bare| {
             having[1..]
                 .iter()
-                .map(move |replica| (*replica, replica.ask(bare, cx)))
+                .map(move |replica| (*replica, lease.send(replica, bare)))
         });
         let others = Vec::from_iter(others);
         for (request, reply) in plain.iter().zip(asked) {
@@ -578,25 +596,35 @@ impl<'m> Write<'m, '_> {
             // A set that waits for the lease may have claimed the first replica.
             while let Some(other) = having.get(next)
                 && !is_done(&reply)
+                && !is_broken(&reply)
             {
                 if reply.failed() {
                     self.missed.add(having[next - 1], reply);
                 }
-                reply = other.ask(request, cx).await;
+                reply = lease.send(other, request).await;
                 next += 1;
             }
+            lacks_lease |= is_broken(&reply);
             let tag = self.tag(having[next - 1]);
             self.replies.push(reply.with_cas_changed(|cas| tagged(cas, tag)));
         }
         for (replica, reply) in others {
+            let reply = reply.await;
+            lacks_lease |= is_broken(&reply);
             // The last replica stays. The client has got the reply of its server.
-            if let failed @ Reply::Failed { .. } = reply.await
+            if let failed @ Reply::Failed { .. } = reply
                 && having
                     .iter()
                     .any(|other| !other.is(replica) && !self.missed.has(other))
             {
                 self.missed.add(replica, failed);
             }
+        }
+        if lacks_lease {
+            // A touch can be repeated, so all of them run again under the next lease.
+            self.replies.truncate(answered_before);
+            lease.note_broken();
+            return self.missed.announce(self.request, cx).await;
         }
         // A replica that was not touched could outlive the others.
         for replica in team.everyone() {
@@ -678,8 +706,8 @@ impl<'m> Write<'m, '_> {
         }
         let ended = cx.connections_ended();
         let forms = Vec::from_iter(run.iter().map(|request| self.form(request)));
-        let asked = Vec::from_iter(forms.iter().map(|form| leader.ask(form, cx)));
-        let whole = run.last().and_then(|last| last.whole_value());
+        let asked = Vec::from_iter(forms.iter().map(|form| self.lease.send(leader, form)));
+        let mut whole = run.last().and_then(|last| last.whole_value());
         let has_jitter = matches!(whole, Some((_, Exptime(2..), _))) && is_set;
         let behind = match whole {
             Some(_) if is_last && !has_jitter => None,
@@ -689,11 +717,21 @@ impl<'m> Write<'m, '_> {
             None => None,
         };
         let behind = behind.map(|read| leader.ask(&Rc::new(read), cx));
-        let replies = join_all(asked).await;
-        let behind = match behind {
+        let mut replies = join_all(asked).await;
+        let mut behind = match behind {
             Some(behind) => Some(behind.await),
             None => None,
         };
+        // The refused commands wait for the next lease.
+        while replies.pop_if(|reply| is_broken(reply)).is_some() {
+            self.lease.note_broken();
+            whole = None;
+            behind = None;
+        }
+        if replies.is_empty() {
+            return;
+        }
+        let run = &run[..replies.len()];
         self.has_run = true;
         self.keeps_expiry &= !self.is_replaced && run.iter().all(|request| keeps_ttl(request));
         let after = match (
