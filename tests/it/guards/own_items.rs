@@ -155,6 +155,34 @@ fn a_router_in_front_of_routers_keeps_its_markers_and_its_flags() {
 }
 
 #[test]
+fn no_client_puts_a_guard_before_the_next_command() {
+    let server = node();
+    let router = Router::before(server.addr(), &[]);
+    let mut client = router.client();
+    let guard = format!("mg hearth.under.{}.lease f q", u64::MAX);
+    assert_eq!(client.ask(&format!("{guard}\r\nset k 0 0 1\r\nx")), "STORED");
+}
+
+#[test]
+fn a_large_value_needs_its_token_too() {
+    let server = node();
+    let mut client = Client::connect(server.addr());
+    client.set("k", "old");
+    let id = u64::MAX;
+    let value = "v".repeat(900_000);
+    let guarded = format!(
+        "mg hearth.under.{id}.lease q\r\nset k 0 0 {}\r\n{value}",
+        value.len()
+    );
+    assert_eq!(
+        client.ask(&guarded),
+        "SERVER_ERROR the write has lost its lease: try again"
+    );
+    assert_eq!(client.get("k").unwrap(), b"old");
+    assert_eq!(client.ask("set k 0 0 3\r\nnew"), "STORED");
+}
+
+#[test]
 fn no_client_sends_a_step_of_a_staged_write() {
     const STEP_FLAGS: u32 = 1_213_355_091;
     let server = node();
