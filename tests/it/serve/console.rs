@@ -23,7 +23,7 @@ fn json(site: &Site, at: u8, path: &str) -> Value {
 
 /// Waits until the router on machine `at` has read the `stats` of the server on machine `server`. A router detects a
 /// restart or a flush by comparing two such readings, so it misses one that comes before the first.
-fn wait_for_visit(site: &Site, at: u8, server: u8) {
+pub(super) fn wait_for_visit(site: &Site, at: u8, server: u8) {
     let label = format!("server=\"web{server}\"");
     eventually(TIMEOUT, "the router has read the server's statistics", || {
         let metrics = scrape::metrics(admin(site, at));

@@ -2,12 +2,14 @@
 
 use std::thread;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tests::client::Client;
 use tests::prometheus::Prometheus;
 use tests::tab::Tab;
 use tests::{eventually, scrape};
 
+use super::console::wait_for_visit;
 use super::site::{Site, TIMEOUT, run};
 use crate::dashboards::first_query;
 
@@ -174,6 +176,14 @@ fn the_requests_that_a_minority_refuses_are_failed_requests() {
         60.0
     );
     assert!(json("/checks")["failed_seconds_ago"].is_u64());
+    eventually(TIMEOUT, "the dashboard's events have the failed requests", || {
+        let events = json("/misses")["events"].take();
+        let prices = events.as_array().into_iter().flatten();
+        let failed: u64 = prices
+            .filter_map(|event| event["price"]["failed_requests"].as_u64())
+            .sum();
+        (failed == 60).then_some(()).ok_or(events.to_string())
+    });
     let mut round = 0;
     eventually(TIMEOUT, "the misses have their reason", || {
         round += 1;
@@ -185,6 +195,22 @@ fn the_requests_that_a_minority_refuses_are_failed_requests() {
             .then_some(())
             .ok_or(misses.to_string())
     });
+}
+
+#[test]
+#[ignore = "waits for the server timeout"]
+fn a_member_without_clients_lists_a_silent_machine_as_down_and_as_up_again() {
+    let site = Site::warm(&[2, 3, 4]);
+    site.status_says(3, 0, &["3 machines", "any one machine may stop now"]);
+    wait_for_visit(&site, 3, 4);
+    // A paused process refuses no connection and closes none, like a machine without power.
+    for (signal, event) in [(Signal::STOP, "web4 is down"), (Signal::CONT, "web4 is up again")] {
+        site.running[&4].signal(signal);
+        eventually(TIMEOUT, event, || {
+            let answer = scrape::get(site.running[&3].admin(), "/misses").1;
+            answer.contains(event).then_some(()).ok_or(answer)
+        });
+    }
 }
 
 #[test]

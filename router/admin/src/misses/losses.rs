@@ -155,7 +155,7 @@ struct Outage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OutageKind {
     Failure,
-    /// An orderly stop. An idle router never marks the server down, so its restart ends the outage.
+    /// An orderly stop. An idle router may not notice it, so the restart ends the outage.
     Announced,
     /// An orderly stop for which the router has marked the server down.
     AnnouncedAndDown,

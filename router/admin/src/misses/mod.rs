@@ -19,9 +19,10 @@ mod prices;
 pub(super) mod report;
 mod schedule;
 pub(super) mod servers;
+mod silence;
 mod witness;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
@@ -173,6 +174,14 @@ impl<'e> Explainer<'e> {
         }
     }
 
+    /// The names of the servers whose outages only the visits have shown.
+    pub(super) fn silent_servers(&self) -> BTreeSet<String> {
+        let config = self.shared.proxy.config.load();
+        let servers = config.servers().map(|(_, server)| server);
+        let silent = servers.filter(|server| self.servers.down_since(server, self.shared).is_some());
+        silent.map(|server| server.name.clone()).collect()
+    }
+
     /// Marks the new events, and explains the misses. Returns the answers of the servers, if it has asked them.
     pub(super) async fn round(&mut self, taken: Taken, news: News<'_>) -> Option<HashMap<Address, Visit>> {
         let shared = self.shared;
@@ -253,9 +262,10 @@ impl<'e> Explainer<'e> {
     }
 
     /// Adds the failed requests of this round to the outages. A server is marked down only after its first failures.
+    /// A member in a minority refuses requests without sending any, so its failures wait for the visits to show the outage.
     fn count_failures(&mut self, total: u64) {
         let (waiting, last) = &mut self.unblamed_failures;
-        if last.plus(BUSY_SECONDS) < now() {
+        if last.plus(BUSY_SECONDS) < now() && !self.servers.is_any_silent() {
             *waiting = 0;
         }
         if total > self.counts.failures {
@@ -336,7 +346,13 @@ impl<'e> Explainer<'e> {
         let signs = servers.iter().map(|server| self.servers.signs(&server.address));
         let registry = &self.shared.proxy.registry;
         let after = self.watched_at;
-        let silent_since = |name: &str| registry.silent_since(name, after).map(Tick::from_micros);
+        let silent_since = |name: &str| {
+            let for_workers = registry.silent_since(name, after).map(Tick::from_micros);
+            for_workers.or_else(|| {
+                let server = servers.iter().find(|server| server.name == name)?;
+                self.servers.down_since(server, self.shared)
+            })
+        };
         let mut history = self.history.lock();
         let mut scene = Scene {
             history: &mut history,

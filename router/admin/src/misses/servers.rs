@@ -17,7 +17,9 @@ use servers::clock;
 use servers::server::{Address, Server};
 use tokio::time::timeout;
 
+use super::events::is_down;
 use super::poll::{self, Bookmark};
+use super::silence::Silence;
 use super::witness::{Change, Own, Sighting, Signs, Witness};
 use crate::forecast;
 use control::observer::{ASK_AGAIN_SECONDS, AT_ONCE, Figures, Line, TIMEOUT, time_limit};
@@ -75,6 +77,9 @@ struct Known {
     skip_until: Tick,
     /// Whether the last visit has failed or timed out.
     is_late: bool,
+    /// `None` for a server that has never answered, because it may only refuse the visits. It is also `None` while the
+    /// workers have marked the server down, because their probes then decide when it is up again.
+    silence: Option<Silence>,
 }
 
 /// What the router knows of its servers from their statistics.
@@ -105,6 +110,18 @@ impl Servers {
         self.known.get(server).is_some_and(|known| known.is_late)
     }
 
+    /// Since when the visits to a server have failed, if that is an outage.
+    pub(super) fn down_since(&self, server: &Server, shared: &Shared) -> Option<Tick> {
+        let silence = self.known.get(&server.address)?.silence?;
+        let is_outage = silence.is_outage(replies(server, shared), server.server_timeout);
+        is_outage.then_some(silence.began)
+    }
+
+    /// Whether some server has stopped answering the visits, and the workers have not marked it down.
+    pub(super) fn is_any_silent(&self) -> bool {
+        self.known.values().any(|known| known.silence.is_some())
+    }
+
     /// Visits `servers`, and forgets all others. A server that has not answered has no visit.
     pub(super) async fn visit(
         &mut self,
@@ -116,7 +133,14 @@ impl Servers {
         let visits = Vec::from_iter(servers.iter().map(|server| {
             let mut known = before.remove(&server.address).unwrap_or_default();
             async move {
+                let began = now();
+                let replies = replies(server, plan.shared);
                 let visit = known.visit(server, plan, notes_max).await;
+                let is_silent = visit.is_none()
+                    && known.is_late
+                    && known.witness.seen_at().is_some()
+                    && !is_down(plan.shared.proxy.registry.state(&server.name));
+                known.silence = is_silent.then(|| Silence::after_failure(known.silence, began, replies));
                 (server.address.clone(), known, visit)
             }
         }));
@@ -140,6 +164,12 @@ impl Servers {
         self.paid_at = now();
         usize::try_from(self.notes_owed).map_or(0, |owed| PLACES.saturating_sub(owed))
     }
+}
+
+/// The replies that the workers have had from a server.
+fn replies(server: &Server, shared: &Shared) -> u64 {
+    let connections = shared.proxy.registry.connections_to(&server.name);
+    connections.iter().map(|one| one.counters.replied()).sum()
 }
 
 /// Counts the stores and deletes of this router at a server. A request with an unknown outcome may have been either, so

@@ -512,7 +512,7 @@ async fn watch(recorder: Arc<Recorder>, shared: Arc<Shared>, observer: Arc<Obser
     let mut forecast_at = clock::unix().as_secs() + MEMORY_SECONDS;
     loop {
         let taken = explainer.take();
-        let (config, events, warm) = watcher.poll(&shared).await;
+        let (config, events, warm) = watcher.poll(&shared, &explainer.silent_servers()).await;
         let now = clock::unix().as_secs();
         // The second condition is for a clock that was set back.
         let wants_forecast = now >= forecast_at || now + 2 * FORECAST_SECONDS < forecast_at;

@@ -55,8 +55,12 @@ impl Watcher {
     }
 
     /// The configuration in use, the events since the last poll, and the changes of servers among them. The events
-    /// are `None` if there is no earlier state to compare with.
-    pub(super) async fn poll(&mut self, shared: &Shared) -> (Arc<Config>, Option<Vec<Event>>, Warm) {
+    /// are `None` if there is no earlier state to compare with. The `silent` servers are down, whatever the workers know.
+    pub(super) async fn poll(
+        &mut self,
+        shared: &Shared,
+        silent: &BTreeSet<String>,
+    ) -> (Arc<Config>, Option<Vec<Event>>, Warm) {
         // A router that has never served has only the servers of its own configuration. It is no event that it gets
         // those of its cluster, and neither is the resize with which a cluster is founded.
         let is_founding = self.is_newcomer && shared.change.progress.borrow().phase != Phase::Steady;
@@ -71,7 +75,7 @@ impl Watcher {
             let follows = progress.wait_for(|progress| progress.epoch >= config.epoch);
             let _is_late = timeout(PROGRESS_TIMEOUT, follows).await.is_err();
         }
-        let new = snapshot(shared, &config, self.snapshot.as_ref());
+        let new = snapshot(shared, &config, silent, self.snapshot.as_ref());
         let events = self.snapshot.as_ref().map(|old| between(old, &new));
         self.snapshot = has_served.then_some(new);
         // A change that began during the wait belongs to the next poll.
@@ -132,7 +136,12 @@ fn ejected(config: &Config) -> BTreeSet<(String, String)> {
     ejected.collect()
 }
 
-fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snapshot {
+fn snapshot(
+    shared: &Shared,
+    config: &Config,
+    silent: &BTreeSet<String>,
+    before: Option<&Snapshot>,
+) -> Snapshot {
     // Hash the configuration only when its version changes, because that is too costly to do every second for a large
     // one.
     let (pools, ejected, fingerprint) = match before.filter(|before| before.epoch == config.epoch) {
@@ -147,10 +156,15 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
             fingerprint(&config.definition.to_json()),
         ),
     };
+    let drained = shared.proxy.drained.lock().clone();
     let server = |name: &String| {
+        let was_down = before.is_some_and(|before| before.servers.get(name).is_some_and(|old| old.is_down));
+        // An operator drains a server in order to stop it, so that is no new outage.
+        let is_silent = silent.contains(name) && (was_down || !drained.contains(name));
         let counted = shared.proxy.registry.connections_to(name);
         let server = ServerSnapshot {
-            is_down: is_down(shared.proxy.registry.state(name))
+            is_down: is_silent
+                || is_down(shared.proxy.registry.state(name))
                 || shared.proxy.registry.still_down.lock().contains_key(name),
             failures: counted.iter().map(|counted| counted.counters.tkos.get()).sum(),
             // The announcement comes before the failures, so it is read after them.
@@ -171,7 +185,7 @@ fn snapshot(shared: &Shared, config: &Config, before: Option<&Snapshot>) -> Snap
         ejected,
         config: fingerprint,
         refused_configs: shared.proxy.status.lock().failures,
-        drained: shared.proxy.drained.lock().clone(),
+        drained,
         is_changing: shared.change.progress.borrow().phase != Phase::Steady,
         delays: shared.delays().into_iter().map(|delay| delay.why).collect(),
     }
