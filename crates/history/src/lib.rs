@@ -187,12 +187,12 @@ impl History {
         Some((self.marks.get(place)?, self.costs.get_mut(place)?.as_mut()?))
     }
 
-    /// The newest event with a cost that has this text, and is not older than `since`.
+    /// The newest event with a cost that has this text, and [reaches](Mark::reaches) `since`.
     #[must_use]
     pub fn find_mark(&self, text: &str, since: u64) -> Option<MarkId> {
         let mut marks = self.marks.iter().zip(&self.costs);
         let place =
-            marks.rposition(|(mark, cost)| cost.is_some() && mark.text == text && mark.at >= since)?;
+            marks.rposition(|(mark, cost)| cost.is_some() && mark.text == text && mark.reaches(since))?;
         Some(MarkId(self.dropped_marks + place as u64))
     }
 

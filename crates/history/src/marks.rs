@@ -7,9 +7,9 @@ pub(crate) const MARKS_MAX: usize = 256;
 /// The maximum length of an event's text, in bytes.
 pub(crate) const TEXT_LEN_MAX: usize = 200;
 /// After an event has occurred `REPEATS_MAX` times within this many seconds, further repeats are only
-/// counted.
+/// counted. That is for a server that flaps, so the limit is above the restarts of an operator who tries out a setting.
 pub(crate) const REPEAT_SECONDS: u64 = 600;
-pub(crate) const REPEATS_MAX: usize = 3;
+pub(crate) const REPEATS_MAX: usize = 10;
 
 /// The severity of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -40,6 +40,15 @@ pub struct Mark {
     pub text: String,
     /// The number of occurrences that this entry stands for.
     pub times: u32,
+}
+
+impl Mark {
+    /// Whether the entry may stand for an event at `unix` or later. One with repeats has the time of only the first.
+    #[must_use]
+    pub const fn reaches(&self, unix: u64) -> bool {
+        let seconds = if self.times > 1 { REPEAT_SECONDS } else { 0 };
+        self.at.saturating_add(seconds) >= unix
+    }
 }
 
 /// Names an event of a history, until its process ends.

@@ -87,7 +87,7 @@ fn memory_has_a_limit_and_servers_that_left_make_room() {
 #[test]
 fn an_event_that_occurs_again_and_again_is_counted() {
     let mut history = History::default();
-    for at in [0, 5, 30, 40, 50, 2000] {
+    for at in (0..=55).step_by(5).chain([2000]) {
         history.mark(START + at, Tone::Bad, "cache2 does not answer");
         history.mark(START + at, Tone::Good, "cache2 answers again");
     }
@@ -96,8 +96,20 @@ fn an_event_that_occurs_again_and_again_is_counted() {
         .iter()
         .map(|mark| (mark.at - START, mark.times))
         .collect();
-    assert_eq!(found[..6], [(0, 1), (0, 1), (5, 1), (5, 1), (30, 3), (30, 3)]);
-    assert_eq!(found[6..], [(2000, 1), (2000, 1)]);
+    let single = Vec::from_iter((0..=40).step_by(5).flat_map(|at| [(at, 1); 2]));
+    assert_eq!(found[..18], single);
+    assert_eq!(found[18..], [(45, 3), (45, 3), (2000, 1), (2000, 1)]);
+}
+
+#[test]
+fn each_of_an_operators_restarts_has_its_own_time_and_cost() {
+    let mut history = History::default();
+    let restarts = [0, 60, 120, 180, 240, 300].map(|at| START + at);
+    for at in restarts {
+        history.mark_with_cost(at, Tone::Warn, "b restarted empty", "restart");
+    }
+    let found = Vec::from_iter(history.marks().iter().map(|mark| (mark.at, mark.times)));
+    assert_eq!(found, restarts.map(|at| (at, 1)));
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl Scene<'_> {
         let unix = self.now_unix.saturating_sub(seconds_ago.into());
         let since = unix.saturating_sub(SAME_RESTART_SECONDS);
         let mut marks = self.history.marks().iter();
-        let mark = if marks.any(|mark| mark.text == line.text && mark.at >= since) {
+        let mark = if marks.any(|mark| mark.text == line.text && mark.reaches(since)) {
             self.history.find_mark(&line.text, since)?
         } else {
             line.log(tone);
@@ -643,6 +643,29 @@ mod tests {
             assert!(is_down, "{texts:?}");
             assert_eq!(texts.last().unwrap(), "b is down");
         }
+    }
+
+    #[test]
+    fn a_router_that_starts_does_not_count_the_last_restart_of_a_crash_loop_again() {
+        let servers = [Server::for_tests("b=127.0.0.1:1")];
+        let mut history = History::default();
+        for at in (1000..=1400).step_by(20) {
+            history.mark_with_cost(at, Tone::Plain, "b restarted with its items", "restart");
+        }
+        let before = history.marks().clone();
+        let mut scene = Scene {
+            history: &mut history,
+            now: Tick::START,
+            now_unix: 1430,
+            servers: &servers,
+            rings: &Rings::default(),
+            silent_since: &|_| None,
+            signs: Signs::default(),
+            opened: Vec::new(),
+        };
+        let mark = scene.mark_earlier_restart(&restart_of(&servers[0]), 30);
+        assert_eq!(*history.marks(), before);
+        assert_eq!(mark, history.mark_ids().last());
     }
 
     #[test]
