@@ -101,7 +101,7 @@ fn machine(
         in_sync: in_sync.filter(|in_sync| !in_sync || !lacks_coordinator(cluster)),
         address: server.map(|server| server.address.clone()),
         clients: report.map(|report| report.clients),
-        hit_rate: hit_rate_at(report.into_iter()),
+        hit_rate: report.and_then(hit_rate_at),
         gets_per_second: report.map(|report| report.hits_per_second + report.misses_per_second),
         requests_per_second: report.map(|report| report.requests_per_second),
         uptime_seconds: report.map(|report| report.uptime_seconds),

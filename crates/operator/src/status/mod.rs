@@ -310,7 +310,7 @@ fn router_row(router: &Router) -> [String; 7] {
         }),
         cell(|report| Some(count(report.clients))),
         cell(|report| Some(count(report.requests_per_second.round() as u64))),
-        cell(|report| hit_rate_at([report].into_iter()).map(percent)),
+        cell(|report| hit_rate_at(report).map(percent)),
         cell(|report| Some(time(report.uptime_seconds))),
     ]
 }
@@ -444,6 +444,18 @@ mod tests {
             let (_, screen) = status(cluster);
             assert!(screen.contains(expected), "{screen}");
         }
+    }
+
+    #[test]
+    fn the_hit_rate_of_the_only_router_is_that_of_the_cluster() {
+        let mut cluster = healthy();
+        cluster["routers"].as_array_mut().unwrap().truncate(1);
+        cluster["routers"][0]["report"]["gets"] = json!([
+            {"seconds": 60, "hits": 355, "misses": 645},
+            {"seconds": 69, "hits": 9355, "misses": 645},
+        ]);
+        let (_, screen) = status(cluster);
+        assert_eq!(screen.matches("35.5 %").count(), 2, "{screen}");
     }
 
     #[test]

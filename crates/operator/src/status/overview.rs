@@ -15,27 +15,23 @@ const STARTING_SECONDS: u64 = 15;
 const FAILED_SHARE_MAX: f64 = 0.01;
 const RECOVERED_SECONDS: u64 = 15;
 
-/// The share of the gets at these routers that were hits in the last minute. `None` without gets.
-pub(crate) fn hit_rate_at<'r>(reports: impl Iterator<Item = &'r Report>) -> Option<f64> {
-    let (hits, gets) = reports.fold((0.0, 0.0), |(hits, gets), report| {
-        (
-            hits + report.hits_per_second,
-            gets + report.hits_per_second + report.misses_per_second,
-        )
-    });
-    (gets > 0.0).then(|| hits / gets)
+fn spans(report: &Report) -> Vec<Gets> {
+    Gets::or_rates(
+        &report.gets,
+        report.uptime_seconds,
+        report.hits_per_second,
+        report.misses_per_second,
+    )
+}
+
+/// The share of the gets at one router that were hits in the last minute. `None` without gets.
+pub(crate) fn hit_rate_at(report: &Report) -> Option<f64> {
+    Gets::sum(&[spans(report)]).hit_rate()
 }
 
 /// The gets of all clients, in the time that all routers have counted.
 pub(crate) fn gets(cluster: &Overview) -> Gets {
-    let routers = cluster.reports().map(|(_, report)| {
-        Gets::or_rates(
-            &report.gets,
-            report.uptime_seconds,
-            report.hits_per_second,
-            report.misses_per_second,
-        )
-    });
+    let routers = cluster.reports().map(|(_, report)| spans(report));
     Gets::sum(&Vec::from_iter(routers))
 }
 

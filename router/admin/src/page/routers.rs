@@ -58,6 +58,15 @@ impl Report {
             traffic: recorder.traffic(shared),
         }
     }
+
+    fn spans(&self) -> Vec<Gets> {
+        Gets::or_rates(
+            &self.gets,
+            self.uptime_seconds,
+            self.traffic.hits_per_second,
+            self.traffic.misses_per_second,
+        )
+    }
 }
 
 /// `GET /traffic`: the figures of this router alone.
@@ -110,15 +119,7 @@ pub(crate) async fn cluster(
         });
     let known = Vec::from_iter(reports.iter().flatten().map(|report| &report.traffic));
     let traffic = Traffic::sum(&known);
-    let gets = reports.iter().flatten().map(|report| {
-        let traffic = &report.traffic;
-        Gets::or_rates(
-            &report.gets,
-            report.uptime_seconds,
-            traffic.hits_per_second,
-            traffic.misses_per_second,
-        )
-    });
+    let gets = reports.iter().flatten().map(Report::spans);
     let gets = Gets::sum(&Vec::from_iter(gets));
     let recent = Recent::sum(reports.iter().flatten().map(|report| &report.recent));
     let is_down = |name: &str| {
@@ -154,7 +155,7 @@ fn describe(report: &Report, router: &mut Value) {
     router["uptime_seconds"] = json!(report.uptime_seconds);
     router["clients"] = json!(report.clients);
     router["unready"] = json!(report.unready);
-    router["hit_rate"] = json!(report.traffic.hit_rate());
+    router["hit_rate"] = json!(Gets::sum(&[report.spans()]).hit_rate());
     router["gets_per_second"] = json!(report.traffic.hits_per_second + report.traffic.misses_per_second);
     router["requests_per_second"] = json!(report.traffic.requests_per_second);
     router["errors_per_second"] = json!(report.traffic.errors_per_second);

@@ -1,5 +1,6 @@
 //! Reads the router's counters every ten seconds for the charts, and keeps what the servers report.
 
+mod gets;
 mod needed;
 mod reports;
 pub(super) mod traffic;
@@ -81,6 +82,7 @@ pub(crate) struct Recorder {
     directory: Option<PathBuf>,
     history: Mutex<History>,
     readings: Mutex<Readings>,
+    gets: Mutex<gets::Counts>,
     pub(super) overload: Arc<overload::Readings>,
     /// Lock it after `history`.
     explained: Mutex<Explained>,
@@ -164,6 +166,7 @@ impl Recorder {
             directory,
             history: Mutex::new(history),
             readings: Mutex::default(),
+            gets: Mutex::default(),
             overload: overload::Readings::start(shared),
             explained: Mutex::default(),
             memory: Mutex::default(),
@@ -178,6 +181,11 @@ impl Recorder {
             all: Counted::default(),
             prefixes: [].into(),
         };
+        recorder.gets.lock().add(gets::Count {
+            at: at_start.at,
+            hits: 0,
+            misses: 0,
+        });
         recorder.readings.lock().add(at_start);
         // After a quick restart, the history is not due for up to ten seconds. The reads of that time must count too.
         recorder.outlook.take_reading(shared);
@@ -206,7 +214,7 @@ impl Recorder {
     }
 
     pub(super) fn gets(&self, shared: &Shared) -> Vec<Gets> {
-        self.readings.lock().gets(&reading(shared))
+        self.gets.lock().spans(count_gets(shared))
     }
 
     pub(crate) fn explained(&self) -> MutexGuard<'_, Explained> {
@@ -350,6 +358,7 @@ async fn record(saved: SavedAtEnd) {
     let mut saved_events = Events::default();
     loop {
         let now = clock::unix().as_secs();
+        recorder.gets.lock().add(count_gets(shared));
         if recorder.history.lock().is_due(now) {
             recorder.sample(shared, now, &mut before);
             recorder.outlook.take_reading(shared);
@@ -459,6 +468,15 @@ impl Recorder {
                 .with(Measure::Evictions, memory.evictions_per_second),
             None => Point::default(),
         }
+    }
+}
+
+fn count_gets(shared: &Shared) -> gets::Count {
+    let registry = &shared.proxy.registry;
+    gets::Count {
+        at: clock::now(),
+        hits: registry.sum(|worker| worker.get_hits.get()),
+        misses: registry.sum(|worker| worker.get_misses.get()),
     }
 }
 

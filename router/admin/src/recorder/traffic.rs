@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use admin_api::gets::Gets;
 use admin_api::key_text;
 use miss_reason::{ByReason, Causes, add_causes, sentence};
 use serde::{Deserialize, Serialize};
@@ -35,17 +34,6 @@ impl Readings {
     pub(crate) fn add(&mut self, reading: Reading) {
         self.0.retain(|old| reading.at <= old.at + WINDOW);
         self.0.push_back(reading);
-    }
-
-    /// The gets between each reading and `now`, the shortest span first.
-    #[expect(clippy::cast_precision_loss, reason = "for a share")]
-    pub(crate) fn gets(&self, now: &Reading) -> Vec<Gets> {
-        let since = |before: &Reading| Gets {
-            seconds: (now.at - before.at).as_secs_f64(),
-            hits: now.all.hits.saturating_sub(before.all.hits) as f64,
-            misses: now.all.misses.saturating_sub(before.all.misses) as f64,
-        };
-        self.0.iter().rev().map(since).collect()
     }
 
     /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.
@@ -168,12 +156,6 @@ impl Traffic {
         let gets = self.hits_per_second + self.misses_per_second;
         sentence(&self.miss_reasons, &self.miss_causes, gets)
     }
-
-    /// `None` without gets.
-    pub(crate) fn hit_rate(&self) -> Option<f64> {
-        let gets = self.hits_per_second + self.misses_per_second;
-        (gets > 0.0).then(|| self.hits_per_second / gets)
-    }
 }
 
 /// Adds up the shares of the same name, leaves out those without requests, and sorts the rest.
@@ -259,7 +241,8 @@ mod tests {
             (&[].into(), [].into()),
         );
         let both = Traffic::sum(&[&traffic, &traffic]);
-        assert_eq!((both.hit_rate(), both.requests_per_second), (Some(0.25), 8.0));
+        assert_eq!((both.hits_per_second, both.misses_per_second), (2.0, 6.0));
+        assert_eq!(both.requests_per_second, 8.0);
         assert_eq!(both.keys.len(), KEYS_SHOWN + 1);
         assert_eq!(
             (&*both.keys[0].name, &*both.keys[KEYS_SHOWN].name),
