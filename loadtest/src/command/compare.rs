@@ -263,12 +263,12 @@ mod tests {
         for (event, said, unsaid) in [
             (
                 r#"do = "stop_node", down = "100ms""#,
-                &["node4 restarted empty", "--persist"][..],
+                &["node4 went down and came back empty", "--persist"][..],
                 "its items",
             ),
             (
                 r#"do = "stop_node", down = "1s", warm = true"#,
-                &["node4 restarted with its items"],
+                &["node4 went down and came back with its items"],
                 "--persist",
             ),
             (

@@ -57,14 +57,20 @@ pub(crate) fn clause(action: &str, label: &Label) -> String {
     match action {
         "add_node" => with("joined"),
         "remove_node" => with("left"),
+        // The event is the stop, and its figures include the time until the restart.
         "stop_node" => match (label.target(), label.restart()) {
             (Some(zone @ Target::Zone(_)), Some(Restart::WithItems)) => {
-                format!("{zone} restarted with its items")
+                format!("{zone} went down and came back with its items")
             }
-            (Some(zone @ Target::Zone(_)), _) => format!("{zone} was lost"),
-            (_, Some(Restart::Empty)) => with("restarted empty"),
-            (_, Some(Restart::WithItems)) if servers.len() > 1 => with("restarted with their items"),
-            (_, Some(Restart::WithItems)) => with("restarted with its items"),
+            (Some(zone @ Target::Zone(_)), Some(Restart::Empty)) => {
+                format!("{zone} went down and came back empty")
+            }
+            (Some(zone @ Target::Zone(_)), None) => format!("{zone} was lost"),
+            (_, Some(Restart::Empty)) => with("went down and came back empty"),
+            (_, Some(Restart::WithItems)) if servers.len() > 1 => {
+                with("went down and came back with their items")
+            }
+            (_, Some(Restart::WithItems)) => with("went down and came back with its items"),
             (_, None) => with("stopped"),
         },
         "start_node" => with("started again"),

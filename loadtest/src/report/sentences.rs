@@ -255,14 +255,19 @@ mod tests {
             (
                 "stop_node",
                 "stop node node2 (back empty)",
-                "node2 restarted empty",
+                "node2 went down and came back empty",
             ),
             (
                 "stop_node",
                 "stop node a (back with items)",
-                "a restarted with its items",
+                "a went down and came back with its items",
             ),
-            ("stop_node", "stop node zone b (back empty)", "zone b was lost"),
+            (
+                "stop_node",
+                "stop node zone b (back empty)",
+                "zone b went down and came back empty",
+            ),
+            ("stop_node", "stop node zone b", "zone b was lost"),
             ("stop_node", "kill the third", "a server stopped"),
         ] {
             assert_eq!(clause(action, &super::label(action, label)), words);

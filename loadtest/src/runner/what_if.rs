@@ -500,7 +500,7 @@ mod tests {
             ),
             (
                 &[r#"at = "after+0s", do = "restart_node", count = 3"#],
-                "node4, node3 and node2 restarted empty",
+                "node4, node3 and node2 went down and came back empty",
             ),
             (
                 &[
