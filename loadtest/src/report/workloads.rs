@@ -154,10 +154,42 @@ pub(super) fn advice(outcome: &RunResult) -> Option<&'static str> {
     }
     let mut events = outcome.measured.events.iter();
     let has_outage = events.any(|event| matches!(event.action.as_str(), "stop_node" | "network" | "outage"));
+    let has_evicted = outcome.nodes.iter().any(|node| node.evictions > 0);
     Some(if has_outage && !outcome.facts.cluster.has_copies {
         "Keep sessions, locks and counters on two replicas, as `hearth serve` does, so that they outlast a server."
+    } else if has_evicted && outcome.facts.cluster.has_copies {
+        "Repeat the run with more memory, to see whether the lost sessions, locks or counters were evicted. The servers \
+         were full, and then more replicas in the same memory keep each item for less time. That can first show around \
+         an outage."
     } else {
         "Find out why sessions, locks or counters were lost. The report has their figures for each phase. \
          Losses in a phase without an event point to evictions, and so to too little memory."
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::measure::outcome::{EventSummary, NodeRow, Outcome};
+    use crate::report::sentences;
+
+    #[test]
+    fn logouts_around_a_crash_of_a_full_cluster_with_replicas_point_to_its_memory() {
+        for (evictions, is_blamed) in [(0, false), (900, true)] {
+            let mut outcome = Outcome {
+                cluster: "3 nodes of 16 MiB with 3 copies".to_owned(),
+                ..Outcome::default()
+            };
+            outcome.measured.run.checks.logouts = 40;
+            outcome.measured.events.push(EventSummary {
+                action: "stop_node".to_owned(),
+                ..EventSummary::default()
+            });
+            outcome.nodes.push(NodeRow {
+                evictions,
+                ..NodeRow::default()
+            });
+            let advice = super::advice(&sentences::read(&outcome)).unwrap();
+            assert_eq!(advice.contains("more replicas"), is_blamed, "{advice}");
+        }
+    }
 }
