@@ -39,6 +39,10 @@ fn statistics_and_limits_are_those_of_all_servers_together() {
             .find_map(|line| line.strip_prefix("STAT limit_maxbytes "));
         limit.expect("a limit").parse::<u64>().expect("a number") / 1024 / 1024
     };
+    assert_eq!(
+        client.ask("cache_memlimit 10"),
+        "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 24m: 3 servers share it"
+    );
     assert_eq!(client.ask("cache_memlimit 300"), "OK");
     assert_eq!((limit(nodes.nodes[0].addr()), limit(router.addr())), (100, 300));
     assert_eq!(client.ask("version").split(' ').count(), 2);

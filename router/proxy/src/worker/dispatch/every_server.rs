@@ -45,6 +45,9 @@ pub(super) enum Merge {
     Lists,
 }
 
+/// The lowest `cache_memlimit` that memcached and `cache-node` accept.
+const MEMLIMIT_MIN_MIB: usize = 8;
+
 impl Core {
     /// Whether the reply to `stats GROUP` comes from the servers.
     pub(super) fn asks_servers(&self, group: &[u8]) -> bool {
@@ -88,7 +91,21 @@ impl Core {
         };
         let reach = self.reach(id);
         let servers = self.every_server(reach);
-        let share = limit.div_ceil(servers.len().max(1)).to_string();
+        let count = servers.len();
+        let share = limit.div_ceil(count.max(1));
+        // Each server would name its own minimum, which the client's number may be above.
+        if count > 1 && share < MEMLIMIT_MIN_MIB {
+            if !admin.noreply {
+                let reply = format!(
+                    "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than {}m: {count} servers share it\r\n",
+                    count * MEMLIMIT_MIN_MIB
+                );
+                self.sessions
+                    .answer_now(id, |out| out.extend_from_slice(reply.as_bytes()));
+            }
+            return;
+        }
+        let share = share.to_string();
         let share = Admin {
             verb: AdminVerb::CacheMemlimit,
             args: share.as_bytes(),
