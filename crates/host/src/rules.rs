@@ -92,6 +92,7 @@ pub enum Rule {
     GetsAwaitStages,
     WritesRecoverStages,
     TokensAreChecked,
+    RefusedStepsDeleteNothing,
 }
 
 /// Whether the simulation has taken `rule` out. Always false in a shipped program.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use host::Rule;
-use host::simulation::Link;
+use host::simulation::{Link, Trap};
 use tokio::time::sleep;
 
 use super::plan::{Cluster, Process};
@@ -48,7 +48,7 @@ async fn delay(world: &World, write: &str, pattern: &str) -> Talk {
     let mut talk = Talk::with(world, 0).await;
     talk.ask(write, 0).await;
     sleep(50 * MS).await;
-    assert!(traps.iter().any(|trap| trap.has_sprung()), "{pattern}");
+    assert!(traps.iter().any(Trap::has_sprung), "{pattern}");
     router.pause();
     talk
 }
@@ -94,6 +94,31 @@ fn a_refused_increment_counts_once_when_its_router_goes_on() {
         sleep(SECOND).await;
         assert_eq!(replicas(&world), ["16", "16"]);
     });
+}
+
+#[test]
+fn a_refused_step_deletes_no_replica() {
+    let run = |without, (write, pattern): (&'static str, &'static str)| {
+        in_cluster_without(without, with_tokens(2), async move |world| {
+            assert_eq!(ask(&world, 1, "set k 0 0 2~10~").await, "STORED");
+            let mut waiting = delay(&world, write, pattern).await;
+            let router = world.routers[0].machine;
+            let trap = |server| router.set_trap(world.machine(Process::Server(server)), "delete k\r\n", MS);
+            let deletes = Vec::from_iter((0..world.servers.len()).map(trap));
+            sleep(DELAY).await;
+            router.resume();
+            let (reply, _) = waiting.ask("", 1).await;
+            sleep(SECOND).await;
+            (
+                deletes.iter().any(Trap::has_sprung),
+                reply.concat(),
+                replicas(&world).join(" "),
+            )
+        })
+    };
+    let late = ("ms k 2 E7~30~", "\r\n30\r\n");
+    assert_eq!(run(None, late), (false, "HD".to_owned(), "30 30".to_owned()));
+    assert!(run(Some(Rule::RefusedStepsDeleteNothing), late).0);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use client::{FirstValues, ParsedReply, ValueAt, split_reply, without_placeholders};
 use invalidation::NamedConnection;
+use protocol::token::BROKEN;
 use servers::authentication;
 use servers::clock::{self, Micros};
 use servers::health::ServerState;
@@ -47,6 +48,10 @@ const LEAVES_NOTHING: [&[u8]; 3] = [
 /// Whether the server may still hold a stale value after this error. A proxy returns such errors when its own
 /// server fails.
 fn may_leave_old(op: Op, error: &[u8]) -> bool {
+    // The write repeats such a step under a new lease.
+    if error.starts_with(BROKEN) && !host::without(host::Rule::RefusedStepsDeleteNothing) {
+        return false;
+    }
     op == Op::Delete
         || Fate::of(op, Event::FailedAtProxy).deletes()
             && !LEAVES_NOTHING.iter().any(|text| error.starts_with(text))
