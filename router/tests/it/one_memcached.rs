@@ -40,7 +40,7 @@ fn statistics_and_limits_are_those_of_all_servers_together() {
         limit.expect("a limit").parse::<u64>().expect("a number") / 1024 / 1024
     };
     assert_eq!(
-        client.ask("cache_memlimit 10"),
+        client.ask("cache_memlimit 23"),
         "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 24m: 3 servers share it"
     );
     assert_eq!(client.ask("cache_memlimit 300"), "OK");

@@ -94,7 +94,7 @@ impl Core {
         let count = servers.len();
         let share = limit.div_ceil(count.max(1));
         // Each server would name its own minimum, which the client's number may be above.
-        if count > 1 && share < MEMLIMIT_MIN_MIB {
+        if count > 1 && limit < count * MEMLIMIT_MIN_MIB {
             if !admin.noreply {
                 let reply = format!(
                     "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than {}m: {count} servers share it\r\n",
