@@ -140,7 +140,7 @@ fn count_refused_get(request: &RequestRef<'_>, worker: &WorkerContext) {
 
 fn refusal() -> Reply {
     Reply::server_error(
-        "this router has no cluster yet, does not reach its coordinator or half of its servers, or its routes differ from the other routers'",
+        "this router does not reach its coordinator or half of its servers, or has no cluster yet, or its routes differ from the other routers'",
     )
 }
 
