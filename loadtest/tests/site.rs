@@ -104,6 +104,8 @@ fn a_new_prefix_logs_out_each_user_once_and_gives_each_held_lock_a_second_holder
 #[test]
 fn a_simulation_judges_no_site_and_says_what_it_leaves_out() {
     let run = Run::of("", SITE, &["--dry-run"]);
+    let junit = std::fs::read_to_string(run.file("junit.xml")).expect("a report");
+    assert!(junit.contains(" failures=\"1\""), "{junit}");
     assert_eq!((run.code, run.ends()), (Some(3), vec!["void"; 5]), "{}", run.told);
     assert!(
         run.told.contains("leaves out the named workloads (users, jobs,"),

@@ -61,10 +61,8 @@ pub(super) fn markdown(outcome: &RunResult) -> String {
 
 #[must_use]
 pub(super) fn junit(outcome: &RunResult) -> String {
-    let sound = !matches!(
-        Verdict::of(outcome),
-        Verdict::Interrupted | Verdict::Broken | Verdict::WrongValues | Verdict::Unanswered
-    );
+    // A run whose thresholds were not all judged must not look green, because its exit code is not 0 either.
+    let sound = matches!(Verdict::of(outcome), Verdict::Passed | Verdict::Failed);
     let case = |name: &str, end: ThresholdEnd, detail: &str| {
         let name = escape(name);
         let detail = escape(detail);
