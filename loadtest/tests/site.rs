@@ -104,8 +104,6 @@ fn a_new_prefix_logs_out_each_user_once_and_gives_each_held_lock_a_second_holder
 #[test]
 fn a_simulation_judges_no_site_and_says_what_it_leaves_out() {
     let run = Run::of("", SITE, &["--dry-run"]);
-    let junit = std::fs::read_to_string(run.file("junit.xml")).expect("a report");
-    assert!(junit.contains(" failures=\"1\""), "{junit}");
     assert_eq!((run.code, run.ends()), (Some(3), vec!["void"; 5]), "{}", run.told);
     assert!(
         run.told.contains("leaves out the named workloads (users, jobs,"),
@@ -177,4 +175,18 @@ fn a_figure_has_one_value_for_each_named_period_in_all_reports() {
     let phases = crawler["phases"].as_array().expect("phases").iter();
     let misses: Option<u64> = phases.map(|phase| phase["totals"]["misses"].as_u64()).sum();
     assert_eq!(crawler["run"]["totals"]["misses"].as_u64(), misses);
+}
+
+#[test]
+fn a_run_with_a_threshold_that_was_not_judged_is_no_green_test() {
+    let scenario = r#"
+        workload = { keys = 100 }
+        load = { mode = "closed", connections = 1, timeout = "30s" }
+        backend = { latency = "fixed:0ms", timeout = "30s" }
+        phase = [{ name = "day", kind = "measure", requests = 200 }]
+        threshold = [{ expr = "predicted.p99 < 1s" }]"#;
+    let run = Run::of(ROUTER, scenario, &[]);
+    assert_eq!((run.code, run.ends()), (Some(3), vec!["void"]), "{}", run.told);
+    let junit = std::fs::read_to_string(run.file("junit.xml")).expect("a report");
+    assert!(junit.contains(r#" failures="1" skipped="1" "#), "{junit}");
 }

@@ -260,7 +260,9 @@ fn a_stage_and_a_write_on_the_leader_path_exclude_each_other() {
     talk.node.advance_clock(1);
     assert_eq!(talk.take_lease(), None, "the lease was renewed");
     talk.node.advance_clock(1);
-    assert_eq!(talk.prepare(SECOND, NEW), "Busy", "the stage outlasts its lease");
+    let answer = talk.prepare(SECOND, NEW);
+    assert!(answer.starts_with("Floor("), "the token is idle: {answer}");
+    assert_eq!(talk.stages(), 1, "the stage outlasts its lease");
     assert!(talk.take_lease().is_some());
     talk.commit(FIRST);
     assert_eq!(
