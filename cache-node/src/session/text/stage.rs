@@ -3,15 +3,15 @@
 use bytes::BytesMut;
 use protocol::encode::response as reply;
 use protocol::meta::{self as asked, KeyScratch};
-use protocol::stage::{Answer, StagedItem, Step};
+use protocol::stage::{Answer, LEASE_TTL, StagedItem, Step};
 use protocol::token::Token;
-use protocol::{CLAIM_FLAGS, Request};
+use protocol::{CLAIM_FLAGS, Exptime, Request};
 use smallvec::SmallVec;
 
 use super::classic::{arith_of, put_of, status_line};
 use super::{meta, retrieve};
 use crate::execute::stage::{self, KeyLease, Staged, Write};
-use crate::execute::{Context, Put, Status};
+use crate::execute::{Context, Outcome, Put, Status};
 use crate::session::observe::{Action, report};
 use crate::staged_command::StagedCommand;
 use crate::store::{Adoption, Item, Needs, Read, Sight, Unstaged};
@@ -41,7 +41,10 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
             answer.encode(out);
         }
         Some(Step::Take { token, floor }) => match stage::take(cx, name, token, floor) {
-            Ok(()) => Answer::Taken.encode(out),
+            Ok(()) => {
+                report_lease(cx, name);
+                Answer::Taken.encode(out);
+            }
             Err(untaken) => refusal(untaken).encode(out),
         },
         Some(Step::Commit { id, ttl, key }) => {
@@ -59,6 +62,21 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
         },
         None => Answer::Declined.encode(out),
     }
+}
+
+/// Shows watchers a lease as the `add` that it is on memcached. `hearth record` tells a router's own requests by it.
+fn report_lease(cx: &Context<'_>, name: &[u8]) {
+    let add = || Action::Store {
+        command: "add",
+        exptime: Exptime(LEASE_TTL.as_secs().cast_signed()),
+        len: 0,
+    };
+    let stored = Outcome {
+        status: Status::Done,
+        found: None,
+        cas: 0,
+    };
+    report(cx, name, add, &stored);
 }
 
 const fn refusal(unstaged: Unstaged) -> Answer<'static> {
