@@ -11,14 +11,14 @@ use super::trace::{PRINT, with_logs};
 use super::world::Broken;
 
 /// A fault, a promise that members break under it, and the first seed to try. A link that breaks in both directions
-/// harms only clients that were idle, so `member_writes.rs` has a script for it.
-const DETECTED: [(Fault, Broken, u64); 10] = [
-    (Fault::OneWayLink, Broken::WrongReply, 44),
+/// harms only clients that were idle, so `member_writes.rs` has a script for it. No seed is known in which a link
+/// that breaks in one direction does harm.
+const DETECTED: [(Fault, Broken, u64); 9] = [
     (Fault::WrongMtu, Broken::LostItem, 2),
     (Fault::TwoMembers, Broken::OldValue, 2),
     (Fault::TwoRacks, Broken::OldValue, 1),
     (Fault::EarlierStartsFirst, Broken::OldValue, 0),
-    (Fault::StoppedClocks, Broken::WrongReply, 22),
+    (Fault::StoppedClocks, Broken::WrongReply, 48),
     (Fault::RevertedSnapshot, Broken::OldValue, 54),
     (Fault::TwoStall, Broken::LostItem, 1),
     (Fault::Crash, Broken::SlowWrites, 0),
