@@ -64,7 +64,8 @@ pub(super) fn answer(cx: &mut Context<'_>, request: &asked::Set<'_>, out: &mut B
     }
 }
 
-/// Shows watchers a lease as the `add` that it is on memcached. `hearth record` tells a router's own requests by it.
+/// Reports a granted lease to `watch` clients as an `add`, which is how a router takes one on memcached. `hearth record`
+/// needs that event to separate the router's requests for the key from those of clients.
 fn report_lease(cx: &Context<'_>, name: &[u8]) {
     let add = || Action::Store {
         command: "add",

@@ -147,7 +147,8 @@ impl<'m> Survey<'m> {
                 }
                 Some(_) if is_trying => {
                     add_tries += 1;
-                    busy_before = busy.filter(|_| !lease.is_breaking());
+                    // A write that breaks a token must take its floor to all replicas, not only to the busy one.
+                    busy_before = if lease.is_breaking() { None } else { busy };
                     continue;
                 }
                 None if only_at.is_some() => continue,
