@@ -18,7 +18,7 @@ use crate::measure::causes::Notice;
 use crate::measure::event::clause;
 use crate::measure::label::Label;
 use crate::measure::outcome::{EventSummary, Figures, Probe, Recovery, Row, Span};
-use crate::measure::recorder::{Curves, Recorder, STEP};
+use crate::measure::recorder::{Curves, Expired, Recorder, STEP};
 use crate::measure::recovery::{Point, stands_still};
 use crate::measure::result::RunResult;
 use crate::model::scale;
@@ -546,17 +546,28 @@ fn is_one_change(one: &Event, other: &Event) -> bool {
 }
 
 /// Adds to each event what the hit rate did after it. Each get stands for `one_in` gets of the site.
-fn summaries(fired: &[Fired], recorder: &Recorder, one_in: f64) -> Vec<EventSummary> {
-    // The hit rate from before an earlier change, for as long as it has not come back.
-    let mut awaited: Option<f64> = None;
-    let summary = |fired: &Fired| {
+fn summaries(all: &[Fired], recorder: &Recorder, one_in: f64) -> Vec<EventSummary> {
+    // The hit rate from before an earlier change, for as long as it has not come back, and that change's epoch.
+    let mut awaited: Option<(f64, usize)> = None;
+    let summary = |(place, fired): (usize, &Fired)| {
         let mut summary = fired.summary.clone();
         let Some(epoch) = fired.epoch else {
             return summary;
         };
-        let earlier = awaited.filter(|earlier| Some(*earlier) > summary.baseline);
+        let higher = awaited.filter(|(earlier, _)| Some(*earlier) > summary.baseline);
+        let (earlier, earlier_epoch) = higher.unzip();
         let baseline = earlier.or(summary.baseline);
-        summary.after = recorder.after(epoch, baseline, fired.felt_after_seconds);
+        let baseline_of = earlier_epoch.unwrap_or(epoch);
+        // Items expire with or without a change, unless the change itself, or one that overlaps it, makes them.
+        let overlapping = all[place + 1..].iter().take_while(|later| later.epoch.is_none());
+        let expires_items = overlapping
+            .chain([fired])
+            .any(|one| one.summary.action == "expire");
+        let expiry = match summary.is_change() && !expires_items {
+            true => Expired::LeftOut { baseline_of },
+            false => Expired::Counted,
+        };
+        summary.after = recorder.after(epoch, baseline, fired.felt_after_seconds, expiry);
         if let Some(price) = fired.price {
             price.apply(&mut summary.after);
             // The price is counted, so it needs no whole window.
@@ -573,10 +584,14 @@ fn summaries(fired: &[Fired], recorder: &Recorder, one_in: f64) -> Vec<EventSumm
         // Fewer servers may hit less for good.
         let is_over =
             summary.action == "remove_node" || matches!(summary.after.recovery, Recovery::After { .. });
-        awaited = if is_over { None } else { baseline };
+        awaited = if is_over {
+            None
+        } else {
+            baseline.zip(Some(baseline_of))
+        };
         summary
     };
-    fired.iter().map(summary).collect()
+    all.iter().enumerate().map(summary).collect()
 }
 
 fn point(row: &Row) -> Point {

@@ -32,6 +32,16 @@ pub(crate) enum GetEnd {
     Error,
 }
 
+/// Whether the estimate of an event's cost includes the misses of expired items.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Expired {
+    Counted,
+    /// They are also left out of the baseline, which is the one from before the event with this number.
+    LeftOut {
+        baseline_of: usize,
+    },
+}
+
 /// Counters for 1,000 consecutive gets.
 #[derive(Debug, Clone, Copy, Default)]
 struct Step {
@@ -463,44 +473,91 @@ impl Recorder {
     /// last third of the gets counts, because the first ones contain that event's dip.
     #[must_use]
     pub(crate) fn baseline(&self) -> Option<f64> {
-        let epoch = self.epochs.last()?;
-        let baseline = self.phases.iter().rev().find(|open| {
-            open.span.kind == "baseline" && open.first_get >= epoch.base && open.span.totals.hits > 0
-        });
-        if let Some(open) = baseline {
-            return open.span.totals.hit_rate();
+        let epoch = self.epochs.len() - 1;
+        if let Some(totals) = self.baseline_phase(epoch) {
+            return totals.hit_rate();
         }
-        let steps = usize::try_from(BASELINE_GETS / STEP).unwrap_or(usize::MAX);
-        let steps = match self.epochs.len() {
-            1 => steps,
+        let Point { hits, misses, .. } = point(self.baseline_steps(epoch));
+        ratio(hits, hits + misses)
+    }
+
+    /// The totals of the latest baseline phase that lies within `epoch`.
+    fn baseline_phase(&self, epoch: usize) -> Option<&Totals> {
+        let end = self.epochs.get(epoch + 1).map_or(u64::MAX, |next| next.base);
+        let open = self.phases.iter().rfind(|open| {
+            let totals = &open.span.totals;
+            let is_within = open.first_get >= self.epochs[epoch].base && open.first_get + totals.gets <= end;
+            open.span.kind == "baseline" && is_within && totals.hits > 0
+        })?;
+        Some(&open.span.totals)
+    }
+
+    /// The steps at the end of `epoch` that stand in for a baseline phase.
+    fn baseline_steps(&self, epoch: usize) -> &[Step] {
+        let steps = &self.epochs[epoch].steps;
+        let most = usize::try_from(BASELINE_GETS / STEP).unwrap_or(usize::MAX);
+        let count = match epoch {
+            0 => most,
             // Take one extra step, because the last step may have only a few gets.
-            _ => steps.min(epoch.steps.len() / 3 + 1),
+            _ => most.min(steps.len() / 3 + 1),
         };
-        let last = epoch.steps.iter().rev().take(steps);
-        let (hits, all) = last.fold((0, 0), |(hits, all), step| {
-            (hits + step.hits, all + step.hits + step.misses + step.failed)
-        });
-        ratio(hits, all)
+        &steps[steps.len().saturating_sub(count)..]
+    }
+
+    /// The share of the baseline's gets before `event` that have missed an expired item. It is found in hindsight,
+    /// because a run can learn the reasons for misses late.
+    fn expired_before(&self, event: usize) -> f64 {
+        let epoch = event.saturating_sub(1);
+        let share = if let Some(totals) = self.baseline_phase(epoch) {
+            ratio(totals.misses_by_reason.expired, totals.gets)
+        } else {
+            let steps = self.baseline_steps(epoch);
+            let Point { hits, misses, .. } = point(steps);
+            ratio(expired(steps), hits + misses)
+        };
+        share.unwrap_or(0.0)
     }
 
     /// Analyzes the hit rate after an event: its dip, its recovery and the extra misses.
     #[must_use]
-    pub(crate) fn after(&self, event: usize, baseline: Option<f64>, felt_after_seconds: f64) -> After {
+    pub(crate) fn after(
+        &self,
+        event: usize,
+        baseline: Option<f64>,
+        felt_after_seconds: f64,
+        expiry: Expired,
+    ) -> After {
         let epoch = &self.epochs[event];
-        let points: Vec<Point> = (1..)
+        let (points, expired_misses): (Vec<Point>, Vec<u64>) = (1..)
             .zip(epoch.steps.chunks_exact(self.window_steps))
             .filter(|(_, steps)| {
                 steps
                     .iter()
                     .all(|step| step.hits + step.misses + step.failed >= STEP)
             })
-            .map(|(number, steps)| Point {
-                gets: number * self.window_steps as u64 * STEP,
-                seconds: seconds(ended_at(steps).saturating_sub(epoch.at)),
-                ..point(steps)
+            .map(|(number, steps)| {
+                let window = Point {
+                    gets: number * self.window_steps as u64 * STEP,
+                    seconds: seconds(ended_at(steps).saturating_sub(epoch.at)),
+                    ..point(steps)
+                };
+                (window, expired(steps))
             })
             .collect();
         let mut after = recovery::after(&points, baseline, felt_after_seconds);
+        if let Expired::LeftOut { baseline_of } = expiry {
+            let as_hits = points.iter().zip(expired_misses).map(|(point, expired)| Point {
+                hits: point.hits + expired,
+                misses: point.misses.saturating_sub(expired),
+                ..*point
+            });
+            let baseline = baseline.map(|rate| (rate + self.expired_before(baseline_of)).min(1.0));
+            after = After {
+                minimum: after.minimum,
+                level: after.level,
+                ..recovery::after(&Vec::from_iter(as_hits), baseline, felt_after_seconds)
+            };
+        }
         // Once the hit rate is back, only failed gets raise the database's load. Other peaks are chance, and a
         // longer run would have higher ones.
         let back = match after.recovery {
@@ -717,6 +774,10 @@ fn point(steps: &[Step]) -> Point {
     })
 }
 
+fn expired(steps: &[Step]) -> u64 {
+    steps.iter().map(|step| step.reasons.expired).sum()
+}
+
 /// The most database reads a second that chance does not explain. `None` if the busiest second itself stands out: the
 /// count of a second that may begin at any time is more exact then.
 #[expect(
@@ -748,7 +809,7 @@ fn seconds(nanos: Nanos) -> f64 {
 mod tests {
     use std::sync::Arc;
 
-    use super::{GetEnd, Recorder};
+    use super::{Expired, GetEnd, Recorder};
     use crate::measure::miss_reason::Reason;
 
     const MS: u64 = 1_000_000;
@@ -788,7 +849,7 @@ mod tests {
         }
         drive(&mut recorder, 2_000, 10);
         let (run, _) = recorder.spans();
-        let after = recorder.after(event, Some(0.9), 0.0);
+        let after = recorder.after(event, Some(0.9), 0.0, Expired::Counted);
         assert_eq!(
             [run.hit_rate_min, after.minimum, recorder.first(event, 1_000)],
             [Some(0.1); 3]
@@ -811,7 +872,7 @@ mod tests {
         recorder.finish(12_500 * MS, 0);
         assert_eq!(recorder.first(event, 1_000), Some(0.5));
         assert_eq!(recorder.first(event, 20_000), None);
-        let after = recorder.after(event, baseline, 0.0);
+        let after = recorder.after(event, baseline, 0.0, Expired::Counted);
         assert_eq!(after.minimum, Some(0.5));
         assert!((after.excess_misses.unwrap() - 1_200.0).abs() < 1.0, "{after:?}");
         assert_eq!(recorder.series().len(), 13);
@@ -877,6 +938,37 @@ mod tests {
             });
             assert_eq!(sums, (phase_ms, 0));
             assert!(recorder.series().iter().all(|row| row.seconds > 0.04));
+        }
+    }
+
+    #[test]
+    fn a_change_is_not_charged_for_items_that_expire() {
+        // Of 100 gets, 5 miss an evicted item, and 15 in the first 1,000 gets after the change.
+        let play = |recorder: &mut Recorder, gets: u64, evicted: u64, expired: u64| {
+            for number in 0..gets {
+                let get = recorder.totals().gets;
+                recorder.count(|totals| totals.gets += 1);
+                let end = match number % 100 {
+                    place if place < evicted => GetEnd::Miss(Reason::Evicted),
+                    place if place < evicted + expired => GetEnd::Miss(Reason::Expired),
+                    _ => GetEnd::Hit,
+                };
+                recorder.get(get, end, (get + 1) * MS);
+            }
+        };
+        for (kind, expired_before, expired_after) in
+            [("baseline", 0, 8), ("baseline", 8, 8), ("measure", 8, 0)]
+        {
+            let mut recorder = Recorder::new(1000);
+            recorder.begin_phase(0, "before", kind);
+            play(&mut recorder, 5_000, 5, expired_before);
+            recorder.begin_phase(5_000 * MS, "after", "measure");
+            let baseline = recorder.baseline();
+            let event = recorder.event(5_000 * MS);
+            play(&mut recorder, 1_000, 15, expired_after);
+            play(&mut recorder, 5_000, 5, expired_after);
+            let after = recorder.after(event, baseline, 0.0, Expired::LeftOut { baseline_of: event });
+            assert_eq!(after.extra_reads.map(f64::round), Some(100.0), "{after:?}");
         }
     }
 }
