@@ -113,7 +113,14 @@ impl Case<'_> {
                     let ejection =
                         certain.filter(|loss| matches!(loss.keys, Keys::Moved(..)) && get.at <= loss.at);
                     let mark = outage.map(|(mark, _)| mark).or(ejection.map(|loss| loss.mark));
-                    let blame = mark.and_then(|mark| self.blame(mark, self.signs));
+                    let was_flushed = self
+                        .note()
+                        .zip(self.flushed_at())
+                        .is_some_and(|(note, at)| note.at < at);
+                    let blame = match mark {
+                        Some(mark) if !was_flushed => self.blame(mark, self.signs),
+                        _ => None,
+                    };
                     (Reason::Unavailable, blame)
                 }
             };
@@ -193,6 +200,26 @@ impl Case<'_> {
             && restarts.all(|other| !is_near(&other) || other.keys.have(self.place))
     }
 
+    /// When all servers were last flushed before the get.
+    fn flushed_at(&self) -> Option<Tick> {
+        let flushes = self.losses.iter().filter(|loss| {
+            matches!(loss.keys, Keys::All) && loss.reason == Reason::Invalidated && self.has_begun(loss)
+        });
+        flushes.map(|loss| loss.at).max()
+    }
+
+    /// A flush can have a delay. Other events are noticed after their first misses.
+    fn has_begun(&self, loss: &Loss) -> bool {
+        !matches!(loss.keys, Keys::All) || !loss.is_certain || loss.at <= self.miss.get.at.plus(1)
+    }
+
+    /// The events that can have caused the miss, oldest first. A flush of all servers would also have removed the items
+    /// that earlier events have lost.
+    fn suspects(&self) -> impl DoubleEndedIterator<Item = &Loss> {
+        let flushed_at = self.flushed_at();
+        self.losses.iter().filter(move |loss| Some(loss.at) >= flushed_at)
+    }
+
     /// The key's note, unless it says nothing.
     fn note(&self) -> Option<Note> {
         self.miss.get.note.filter(|note| note.state != State::Unknown)
@@ -208,7 +235,7 @@ impl Case<'_> {
 
     /// Blames an eviction on the last change of the key's pool, if servers have left in it.
     fn removal_of_servers(&self) -> Option<Blame> {
-        let (loss, [before, after]) = self.losses.iter().rev().find_map(|loss| match &loss.keys {
+        let (loss, [before, after]) = self.suspects().rev().find_map(|loss| match &loss.keys {
             Keys::Moved(pool, rings) if *pool == self.place.pool => Some((loss, rings)),
             _ => None,
         })?;
@@ -235,7 +262,7 @@ impl Case<'_> {
             let has_same_memory = self.signs.shrunk < Some(loss.at);
             is_ours && is_later && has_same_memory && loss.is_certain && loss.reason == Reason::NodeCold
         };
-        let emptied = self.losses.iter().rfind(has_emptied).map(|loss| loss.mark);
+        let emptied = self.suspects().rfind(has_emptied).map(|loss| loss.mark);
         emptied
             .max(self.outage.map(|(mark, _)| mark))
             .map(Blame::Doubtful)
@@ -328,15 +355,11 @@ impl Case<'_> {
 
     /// The first of the `wanted` events that has hit the key since its note. Without a note, it is the last one.
     fn loss(&self, wanted: impl Fn(&Loss) -> bool) -> Option<&Loss> {
-        let get = &self.miss.get;
-        // A flush can have a delay. Other events are noticed after their first misses.
-        let has_begun =
-            |loss: &Loss| !matches!(loss.keys, Keys::All) || !loss.is_certain || loss.at <= get.at.plus(1);
-        let mut losses = self.losses.iter().filter(|loss| {
+        let mut losses = self.suspects().filter(|loss| {
             let is_in_time = self
                 .note()
                 .is_none_or(|note| (loss.since..=loss.at).contains(&note.at));
-            is_in_time && wanted(loss) && has_begun(loss) && loss.keys.have(self.place)
+            is_in_time && wanted(loss) && self.has_begun(loss) && loss.keys.have(self.place)
         });
         if self.note().is_some() {
             losses.next()
@@ -353,8 +376,7 @@ impl Case<'_> {
             _ => loss.is_certain && matches!(loss.reason, Reason::Invalidated | Reason::NodeCold),
         };
         let last = || {
-            self.losses
-                .iter()
+            self.suspects()
                 .rfind(|loss| fits(loss) && loss.keys.have(self.place))
         };
         self.loss(fits).or_else(last)
@@ -411,6 +433,8 @@ mod tests {
         is_unanswered: bool,
         servers: &'static [&'static str],
         outage: Option<(MarkId, bool)>,
+        /// The event of a flush of all servers at second 70.
+        flush: Option<MarkId>,
     }
 
     fn stored(expires: Tick) -> Story {
@@ -422,6 +446,7 @@ mod tests {
             is_unanswered: false,
             servers: &["a:1"],
             outage: None,
+            flush: None,
         }
     }
 
@@ -455,6 +480,14 @@ mod tests {
                 is_inherited: false,
                 could_be_warm: false,
             });
+            let flush = loss.clone().zip(self.flush).map(|(loss, mark)| Loss {
+                mark,
+                at: at(70),
+                keys: Keys::All,
+                reason: Reason::Invalidated,
+                is_certain: true,
+                ..loss
+            });
             let case = Case {
                 miss: &Miss {
                     key: key[..].into(),
@@ -473,7 +506,7 @@ mod tests {
                 finding: self.finding,
                 signs,
                 outage: self.outage,
-                losses: &Vec::from_iter(loss),
+                losses: &Vec::from_iter(loss.into_iter().chain(flush)),
             };
             case.judge()
         }
@@ -622,5 +655,20 @@ mod tests {
             [after("user:"), after("page:")],
             [Reason::Invalidated, Reason::Unavailable]
         );
+    }
+
+    #[test]
+    fn no_miss_after_a_flush_of_all_is_blamed_on_an_earlier_event() {
+        let mut history = History::default();
+        let [_crash, flush] = [0, 1].map(|at| history.mark_with_cost(at, Tone::Warn, "", ""));
+        let story = stored(Tick::NEVER)
+            .after(server("a:1"), Reason::NodeCold, true)
+            .with(|story| story.flush = Some(flush));
+        for finding in [Finding::Nothing, Finding::Flushed] {
+            let verdict = story.clone().with(|story| story.finding = finding).judge();
+            assert_eq!(verdict, (Reason::Invalidated, Some(Blame::Sure(flush))));
+        }
+        let down = story.with(|story| story.outage = Some((mark(), true)));
+        assert_eq!(down.judge(), (Reason::Unavailable, None));
     }
 }

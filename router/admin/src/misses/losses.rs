@@ -31,6 +31,7 @@ const REPEAT_SECONDS: u32 = 2;
 
 /// The log's text for a delete by prefix. That of the dashboard has keys.
 pub(super) const DELETED_BY_PREFIX: &str = "keys were deleted by prefix";
+const FLUSHED_ALL: &str = "A client emptied all servers (flush_all)";
 const EMPTIED: &str = "its items are lost, so each of its keys misses once, unless another replica has it";
 
 /// The event of a server whose statistics show `change`.
@@ -78,18 +79,25 @@ impl Scene<'_> {
     }
 
     /// Marks and logs a restart from before the router's start, unless its last run has done that. Without a baseline
-    /// it gets no cost, because each miss of a cold cache would count.
+    /// it gets no cost, because each miss of a cold cache would count. Returns the event if its cost can still grow, which
+    /// its end or a later flush of all servers rules out.
     fn mark_earlier_restart(&mut self, report: &Report<'_>, seconds_ago: u32) -> Option<MarkId> {
         let (tone, line) = restart_line(report.server, report.change);
         let kind = EventKind::Restart;
         let unix = self.now_unix.saturating_sub(seconds_ago.into());
         let since = unix.saturating_sub(SAME_RESTART_SECONDS);
+        let is_flushed = self.history.find_mark(FLUSHED_ALL, unix).is_some();
         let mut marks = self.history.marks().iter();
         let mark = if marks.any(|mark| mark.text == line.text && mark.reaches(since)) {
-            self.history.find_mark(&line.text, since)?
+            let mark = self.history.find_mark(&line.text, since)?;
+            let (_, cost) = self.history.cost_mut(mark)?;
+            if cost.normal_after_seconds.is_some() || is_flushed {
+                return None;
+            }
+            mark
         } else {
             line.log(tone);
-            if !report.has_baseline {
+            if !report.has_baseline || is_flushed {
                 self.history.mark(unix, tone, line.text);
                 return None;
             }
@@ -414,7 +422,7 @@ impl Losses {
     }
 
     fn flush_of_all(&mut self, scene: &mut Scene<'_>, at: Tick) {
-        let line = EventLine::new("flush", "A client emptied all servers (flush_all)");
+        let line = EventLine::new("flush", FLUSHED_ALL);
         let line = line.with_effect("each key misses once");
         line.log(Tone::Warn);
         let mark = scene.mark(at, Tone::Warn, line.text, (EventKind::Flush, About::default()));
@@ -460,6 +468,11 @@ impl Losses {
 
     /// Marks the restarts and flushes that servers have reported. `answered` servers were asked with success.
     pub(super) fn of_servers(&mut self, scene: &mut Scene<'_>, reports: &[Report<'_>], answered: usize) {
+        let all = answered.max(2).min(scene.servers.len());
+        let mut emptied = reports.iter().filter(|report| report.change == Change::Flushed);
+        // If a client has emptied the others, it has also emptied a server that has just returned.
+        let is_flush_of_all = emptied.clone().count() >= all
+            && emptied.any(|report| !report.is_new && !self.may_have_emptied(report));
         let mut flushed = Vec::new();
         for report in reports {
             let name = &report.server.name;
@@ -480,8 +493,10 @@ impl Losses {
                 Change::RestartedEmpty | Change::RestartedWithItems => scene.now.minus(ago),
                 Change::Flushed if is_echo => continue,
                 // The router empties a returning server, even if that has just restarted.
-                Change::Flushed if self.is_returning_empty(address, scene.now) => continue,
-                Change::Flushed if report.is_distrusted || self.outages.contains_key(address) => scene.now,
+                Change::Flushed if !is_flush_of_all && self.is_returning_empty(address, scene.now) => {
+                    continue;
+                }
+                Change::Flushed if !is_flush_of_all && self.may_have_emptied(report) => scene.now,
                 Change::Flushed => {
                     flushed.push(report);
                     continue;
@@ -512,7 +527,7 @@ impl Losses {
         }
         match flushed[..] {
             _ if flushed.iter().all(|report| report.is_new) => {}
-            _ if flushed.len() >= answered.max(2).min(scene.servers.len()) => {
+            _ if flushed.len() >= all => {
                 self.reported_flush = Some(scene.now);
                 self.flush_of_all(scene, scene.now);
             }
@@ -532,6 +547,11 @@ impl Losses {
                 self.add(mark, scene.now, keys, Reason::Invalidated, scene.signs);
             }
         }
+    }
+
+    /// Whether a router has had a reason to empty the server.
+    fn may_have_emptied(&self, report: &Report<'_>) -> bool {
+        report.is_distrusted || self.outages.contains_key(&report.server.address)
     }
 
     fn is_returning_empty(&self, server: &Address, now: Tick) -> bool {
@@ -673,5 +693,52 @@ mod tests {
         let (texts, is_down) = after(&[(10, Step::Restart), (12, Step::Stop(11)), (13, Step::Down)]);
         assert!(is_down);
         assert_eq!(texts, ["b restarted with its items", "b was stopped"]);
+    }
+
+    #[test]
+    fn a_router_that_starts_takes_over_no_restart_that_has_ended_or_was_flushed_away() {
+        let servers = [Server::for_tests("b=127.0.0.1:1")];
+        for (end, flushed_at, is_taken) in [(None, 900, true), (Some(5), 900, false), (None, 1100, false)] {
+            let mut history = History::default();
+            let restart = history.mark_with_cost(1000, Tone::Plain, "b restarted with its items", "restart");
+            history.cost_mut(restart).unwrap().1.normal_after_seconds = end;
+            history.mark_with_cost(flushed_at, Tone::Warn, FLUSHED_ALL, "flush");
+            let mut scene = Scene {
+                history: &mut history,
+                now: Tick::START,
+                now_unix: 1200,
+                servers: &servers,
+                rings: &Rings::default(),
+                silent_since: &|_| None,
+                signs: Signs::default(),
+                opened: Vec::new(),
+            };
+            let mark = scene.mark_earlier_restart(&restart_of(&servers[0]), 200);
+            assert_eq!((mark.is_some(), scene.opened.len()), (is_taken, is_taken.into()));
+        }
+    }
+
+    #[test]
+    fn a_flush_of_all_includes_a_server_that_has_just_returned() {
+        let servers = ["a=127.0.0.1:1", "b=127.0.0.1:2", "c=127.0.0.1:3"].map(Server::for_tests);
+        let reports = servers.each_ref().map(|server| Report {
+            change: Change::Flushed,
+            is_distrusted: server.name == "a",
+            ..restart_of(server)
+        });
+        let mut history = History::default();
+        let mut scene = Scene {
+            history: &mut history,
+            now: Tick::START,
+            now_unix: 1000,
+            servers: &servers,
+            rings: &Rings::default(),
+            silent_since: &|_| None,
+            signs: Signs::default(),
+            opened: Vec::new(),
+        };
+        Losses::default().of_servers(&mut scene, &reports, 3);
+        let texts = history.marks().iter().map(|mark| &mark.text);
+        assert_eq!(Vec::from_iter(texts), [FLUSHED_ALL]);
     }
 }

@@ -108,9 +108,7 @@ pub(super) struct Explainer<'e> {
     settled: (u64, Tick),
     /// The weights of the sampled misses in the round before, by pool and reason, and by cause.
     last_weights: (BTreeMap<(String, Reason), f64>, Causes),
-    /// The lost hits that the router's last run has logged, for the restarts that this run has taken over.
-    logged_costs: BTreeMap<MarkId, u64>,
-    /// For how many seconds the outages that this run has taken over had lasted before it.
+    /// For how many seconds the events that this run has taken over had lasted before it.
     earlier_seconds: BTreeMap<MarkId, u32>,
     /// The sampled misses of rounds without a visit, or in which one has failed.
     deferred: Vec<Miss>,
@@ -144,7 +142,6 @@ impl<'e> Explainer<'e> {
             counts: Counts::default(),
             settled: (0, now()),
             last_weights: Default::default(),
-            logged_costs: BTreeMap::new(),
             earlier_seconds: BTreeMap::new(),
             deferred: Vec::new(),
             watched_at: 0,
@@ -366,10 +363,13 @@ impl<'e> Explainer<'e> {
         };
         work(&mut self.losses, &mut scene);
         for (mark, kind, about) in scene.opened {
-            if let Some((_, cost)) = scene.history.cost_mut(mark)
-                && cost.normal_after_seconds.is_some()
+            // Without this, an event that costs nothing more in this run would end as one that nobody has felt.
+            if let Some((marked, cost)) = scene.history.cost_mut(mark)
+                && cost.hits_lost > 0
+                && marked.times == 1
             {
-                self.logged_costs.insert(mark, cost.hits_lost);
+                let seconds = u32::try_from(scene.now_unix.saturating_sub(marked.at)).unwrap_or(u32::MAX);
+                self.earlier_seconds.insert(mark, seconds);
             }
             self.prices.open(mark, scene.now);
             self.log.expect_losses(scene.now);
@@ -512,7 +512,7 @@ impl<'e> Explainer<'e> {
             misses: misses as f64,
             blamed,
         };
-        for bill in self.prices.add(&round, now()) {
+        for bill in self.prices.add(&round, now(), |mark| self.losses.lasts(mark)) {
             self.book(bill.mark, bill.more_hits, bill.normal);
         }
         // At the usual level of misses, a key without a note is far more often new than lost before the router's start.
@@ -531,7 +531,6 @@ impl<'e> Explainer<'e> {
             age.saturating_sub(now().0.saturating_sub(felt.0) / Tick::PER_SECOND)
                 .max(1)
         };
-        let normal = if self.losses.lasts(mark) { None } else { normal };
         // The first result stays, because the two clocks round differently each time.
         let was_open = cost.normal_after_seconds.is_none();
         let earlier = match self.earlier_seconds.get(&mark) {
@@ -541,9 +540,8 @@ impl<'e> Explainer<'e> {
         cost.normal_after_seconds =
             normal.map(|felt| cost.normal_after_seconds.unwrap_or(felt.map_or(earlier, lasted)));
         let kind = EventKind::named(cost.kind());
-        let is_news = was_open && self.logged_costs.get(&mark) != Some(&cost.hits_lost);
         if let Some(seconds) = cost.normal_after_seconds
-            && is_news
+            && was_open
         {
             let what = match kind {
                 EventKind::DeleteByPrefix => losses::DELETED_BY_PREFIX,

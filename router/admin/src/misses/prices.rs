@@ -35,7 +35,7 @@ pub(super) struct Bill {
     pub mark: MarkId,
     /// The hits that were lost since the last bill.
     pub more_hits: u64,
-    /// How long ago the event was last felt, once the hit rate is normal. `None` inside if it never was felt.
+    /// How long ago the event was last felt, once it has ended. `None` inside if it never was felt.
     pub normal: Option<Option<Tick>>,
 }
 
@@ -59,6 +59,8 @@ struct Account {
     period: Period,
     felt_until: Option<Tick>,
     quiet_periods: u32,
+    /// The end is final. Lost items that are read later still add to the lost hits.
+    has_ended: bool,
 }
 
 impl Account {
@@ -118,6 +120,7 @@ impl Prices {
         let account = self.accounts.entry(mark).or_default();
         account.usual_share = misses / f64::max(gets, 1.0);
         account.quiet_periods = 0;
+        account.has_ended = false;
         account.period.began = now;
         if self.accounts.len() > ACCOUNTS_MAX {
             self.accounts.pop_first();
@@ -134,8 +137,8 @@ impl Prices {
         self.accounts.get(&mark).is_some_and(Account::is_normal)
     }
 
-    /// Adds a round to all accounts, and returns their bills.
-    pub(super) fn add(&mut self, round: &Round, now: Tick) -> Vec<Bill> {
+    /// Adds a round to all accounts, and returns their bills. An event does not end while it `lasts`.
+    pub(super) fn add(&mut self, round: &Round, now: Tick, lasts: impl Fn(MarkId) -> bool) -> Vec<Bill> {
         let mut blamed: BTreeMap<MarkId, (f64, f64)> = BTreeMap::new();
         for (blame, misses) in &round.blamed {
             match blame {
@@ -159,7 +162,10 @@ impl Prices {
             if doubtful > 0.0 {
                 account.displaced += (account.usual_share * round.gets - others) * doubtful / all_doubtful;
             }
-            account.end_round(round, account.hits_lost() - before, now);
+            if !account.has_ended {
+                account.end_round(round, account.hits_lost() - before, now);
+                account.has_ended = account.is_normal() && !lasts(*mark);
+            }
             #[expect(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
@@ -170,7 +176,7 @@ impl Prices {
             Bill {
                 mark: *mark,
                 more_hits,
-                normal: account.is_normal().then_some(account.felt_until),
+                normal: account.has_ended.then_some(account.felt_until),
             }
         });
         bills.collect()
@@ -193,11 +199,11 @@ mod tests {
             misses,
             blamed: vec![(blame(mark), blamed)],
         };
-        prices.add(&round((1000.0, 0.0)), Tick(0));
+        prices.add(&round((1000.0, 0.0)), Tick(0), |_| false);
         prices.open(mark, Tick(0));
         let bills = (1..)
             .zip(rounds)
-            .map(|(second, one)| prices.add(&round(*one), Tick(0).plus(second))[0]);
+            .map(|(second, one)| prices.add(&round(*one), Tick(0).plus(second), |_| false)[0]);
         let bills = Vec::from_iter(bills);
         let normal = bills.last().unwrap().normal;
         let seconds = normal.map(|felt| felt.unwrap_or_default().0 / Tick::PER_SECOND);
@@ -218,5 +224,15 @@ mod tests {
         let mut rounds = vec![(3000.0, 2500.0); 5];
         rounds.extend([(1000.0, 500.0); 100]);
         assert_eq!(price(Blame::Doubtful, &rounds), (10_000, Some(5)));
+    }
+
+    #[test]
+    fn an_event_that_has_ended_keeps_its_end() {
+        let mut rounds = vec![(3000.0, 2000.0); 5];
+        rounds.extend([(1000.0, 0.0); 10]);
+        rounds.extend([(1500.0, 500.0); 5]);
+        assert_eq!(price(Blame::Sure, &rounds), (12_500, Some(5)));
+        rounds.extend([(1000.0, 0.0); 10]);
+        assert_eq!(price(Blame::Sure, &rounds), (12_500, Some(5)));
     }
 }
