@@ -57,8 +57,9 @@ const SHARD_BIT: u32 = 26;
 /// of one in a billion. They grow with the bytes written. They fit the 32 bits that some clients read
 /// (meta-memcache 4.3) for the first 12 GiB written to a shard, and always fit JavaScript's 53 bits.
 const CAS_START_BITS: u32 = 30;
-/// The store's clock starts this many seconds before the store is created, so that time zero can mean "never".
-const EPOCH_LEAD: u64 = 2;
+/// The store's clock starts this many seconds before the store is created, so that time zero can mean "never", and a copy can
+/// keep a last access from before that. An item's header holds a last access for this long: 12 days.
+const EPOCH_LEAD: u64 = 1 << 20;
 /// How often an append or prepend tries to build a long value without holding the shard lock, before it does so
 /// under the lock.
 const JOIN_ATTEMPTS: usize = 3;

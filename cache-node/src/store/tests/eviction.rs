@@ -364,3 +364,15 @@ fn the_store_knows_how_long_an_item_that_was_in_use_lasts_without_use() {
         "an empty store evicts nothing"
     );
 }
+
+#[test]
+fn a_copy_in_a_new_store_keeps_the_idle_time_of_its_original() {
+    let store = store(1 << 20);
+    let start = now(&store);
+    for n in 0..2_000 {
+        let key = format!("copy{n}");
+        set(&store, key.as_bytes(), &[b'v'; 1000], start).unwrap();
+        store.take_over_use(store.lookup(key.as_bytes()), 0, Some(900), start);
+    }
+    assert_eq!(store.idle_eviction_seconds(start), Some(900));
+}
