@@ -173,6 +173,15 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
         25
     );
     expect_price(&second, "page:", 25);
+    Client::connect(servers[0].addr()).exchange("cache_memlimit 32\r\n", "OK\r\n");
+    for router in [&first, &second] {
+        eventually(TIMEOUT, "the router has seen the new limit", || {
+            let events = page(router, "/misses")["events"].to_string();
+            events.contains("limit of n0").then_some(()).ok_or(events)
+        });
+    }
+    let events = page(&second, "/cluster/misses")["events"].to_string();
+    assert_eq!(events.matches("limit of n0 was set to 32").count(), 1, "{events}");
     there.next_round();
     servers[1].kill();
     let lost = there.read(&users, "unavailable");

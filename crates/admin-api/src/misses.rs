@@ -39,7 +39,7 @@ pub struct Event {
     pub text: String,
     /// How many events with this text the entry stands for.
     pub times: u32,
-    /// `None` for an event that cannot remove items.
+    /// `None` for an event whose cost is not counted, such as one that cannot remove items.
     pub price: Option<Price>,
     /// What an event with a price has hit.
     #[serde(skip_serializing_if = "Option::is_none")]

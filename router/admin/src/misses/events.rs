@@ -6,6 +6,7 @@ use std::sync::Arc;
 use miss_reason::Tick;
 use servers::health::ServerState;
 use service::history::Tone;
+use service::number::bytes;
 
 /// A snapshot of the router state that matters to operators.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -113,6 +114,20 @@ pub(crate) fn listed(names: &[&str]) -> String {
         [first @ .., last] if names.len() <= NAMED_MAX => format!("{} and {last}", first.join(", ")),
         _ => format!("{} servers", names.len()),
     }
+}
+
+/// The texts for servers whose memory limits have changed, given as name and bytes. One `cache_memlimit` can reach
+/// several servers, so those with the same limit share an event.
+pub(super) fn new_limits<'s>(servers: impl Iterator<Item = (&'s str, u64)>) -> Vec<String> {
+    let mut by_limit = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, limit_bytes) in servers {
+        by_limit.entry(limit_bytes).or_default().insert(name);
+    }
+    let texts = by_limit.into_iter().map(|(limit_bytes, names)| {
+        let names = listed(&Vec::from_iter(names));
+        format!("The memory limit of {names} was set to {}", bytes(limit_bytes))
+    });
+    texts.collect()
 }
 
 /// Compares two snapshots of the router's state, and returns the events to mark on the status page's charts,

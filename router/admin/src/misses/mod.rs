@@ -243,6 +243,7 @@ impl<'e> Explainer<'e> {
             };
             let answered = visits.insert(self.servers.visit(&servers, &plan).await);
             self.mark_changes(&servers, answered);
+            self.mark_new_limits(&servers, answered);
         }
         self.explained.lock().is_server_down = self.losses.is_server_down();
         let counts = taken.counts;
@@ -413,6 +414,18 @@ impl<'e> Explainer<'e> {
                 self.prices
                     .set_usual(loss.mark, self.past.usual_share.unwrap_or(0.0));
             }
+        }
+    }
+
+    /// Each router sees a new limit itself. The event has no price, so a cluster's list takes it from no other router.
+    fn mark_new_limits(&self, servers: &[Arc<Server>], visits: &HashMap<Address, Visit>) {
+        let limits = servers
+            .iter()
+            .filter_map(|server| Some((&*server.name, visits.get(&server.address)?.new_limit_bytes?)));
+        for text in events::new_limits(limits) {
+            self.history
+                .lock()
+                .mark(clock::unix().as_secs(), Tone::Plain, text);
         }
     }
 

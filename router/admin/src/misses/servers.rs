@@ -56,6 +56,8 @@ pub(crate) struct Visit {
     pub figures: Figures,
     pub forecast: Option<forecast::Answer>,
     pub(super) change: Option<Change>,
+    /// See [`Witness::new_limit_bytes`].
+    pub(super) new_limit_bytes: Option<u64>,
     /// The server's signs before this visit.
     pub(super) signs_before: Signs,
     /// When the server had last answered. `None` at the first visit.
@@ -255,6 +257,7 @@ impl Known {
             figures,
             forecast: None,
             change,
+            new_limit_bytes: self.witness.new_limit_bytes,
             signs_before,
             seen_before,
             findings: HashMap::new(),

@@ -87,6 +87,8 @@ impl Signs {
 pub(super) struct Witness {
     last: Option<Sighting>,
     pub signs: Signs,
+    /// The memory limit that the last answer has shown, if it has changed without a restart.
+    pub new_limit_bytes: Option<u64>,
 }
 
 /// How a server has come back from a restart.
@@ -122,6 +124,8 @@ impl Witness {
         };
         let has_restarted = new.figures.process.has_restarted_since(&last.figures.process);
         let restart = has_restarted.then(|| restarted(&new.figures));
+        let has_new_limit = !has_restarted && new.figures.limit_bytes != last.figures.limit_bytes;
+        self.new_limit_bytes = has_new_limit.then_some(new.figures.limit_bytes);
         // A restart or `stats reset` lets a counter begin again.
         let gained = |of: fn(&Figures) -> u64| {
             let gained = of(&new.figures).checked_sub(of(&last.figures));
