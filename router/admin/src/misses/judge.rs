@@ -35,7 +35,7 @@ pub(super) enum Keys {
 }
 
 impl Keys {
-    fn have(&self, place: &Place) -> bool {
+    pub(super) fn have(&self, place: &Place) -> bool {
         let key = &place.key[..];
         match self {
             Self::All => true,

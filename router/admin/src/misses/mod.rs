@@ -20,6 +20,7 @@ pub(super) mod report;
 mod schedule;
 pub(super) mod servers;
 mod silence;
+mod survivors;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use ::servers::clock;
 use ::servers::server::{Address, Server};
 use admin_api::misses::EventKind;
-use miss_reason::{Cause, Causes, Finding, KeyHash, Reason, Tick};
+use miss_reason::{ByReason, Cause, Causes, Finding, KeyHash, Reason, Tick};
 use parking_lot::Mutex;
 use placement::transition::Phase;
 use service::history::{History, MarkId, Tone};
@@ -50,6 +51,7 @@ use proxy::counters::misses::{Miss, MissLog};
 use proxy::route::tree::Config;
 use report::{ByPrefix, Explained};
 use schedule::{Outlook, Schedule};
+use survivors::Survivors;
 use witness::{Change, Signs};
 
 /// How long misses wait for a sampled one while gets go on. They then count as unknown.
@@ -101,6 +103,7 @@ pub(super) struct Explainer<'e> {
     servers: Servers,
     losses: Losses,
     prices: Prices,
+    survivors: Survivors,
     past: Past,
     rings: Rings,
     counts: Counts,
@@ -137,6 +140,7 @@ impl<'e> Explainer<'e> {
             servers: Servers::default(),
             losses: Losses::default(),
             prices: Prices::default(),
+            survivors: Survivors::default(),
             past,
             rings: Rings::default(),
             counts: Counts::default(),
@@ -478,15 +482,31 @@ impl<'e> Explainer<'e> {
         let mut by_prefix = ByPrefix::new();
         let mut blamed = Vec::new();
         let mut causes = Causes::new();
+        let mut verdicts = Vec::new();
+        self.survivors.begin_round(&self.losses.all, &self.rings);
         for (miss, place) in taken.misses.iter().zip(places) {
             let (reason, cause, blame) = self.judge(miss, place, visits);
+            let known = (cause != Some(Cause::Reboot)).then_some(reason);
+            self.survivors.count(place, known, miss.get.weight);
+            verdicts.push((miss, place, reason, cause, blame));
+        }
+        let estimates = self.survivors.end_round();
+        for (miss, place, reason, cause, blame) in verdicts {
             let weight = miss.get.weight;
-            if let Some(cause) = cause {
+            let mut reasons = ByReason::default();
+            reasons[reason] = weight;
+            if cause == Some(Cause::Reboot)
+                && let Some(shares) = estimates.get(&place.pool)
+            {
+                reasons = shares.times(weight);
+            } else if let Some(cause) = cause {
                 *causes.entry(cause.name().to_owned()).or_default() += weight;
             }
             let prefix = self.shared.proxy.registry.by_prefix.lock().prefix_of(&miss.key);
-            *weights.entry((place.pool.clone(), reason)).or_default() += weight;
-            by_prefix.entry(prefix.into()).or_default()[reason] += weight;
+            for reason in Reason::ALL.into_iter().filter(|reason| reasons[*reason] > 0.0) {
+                *weights.entry((place.pool.clone(), reason)).or_default() += reasons[reason];
+            }
+            *by_prefix.entry(prefix.into()).or_default() += reasons;
             blamed.extend(blame.map(|blame| (blame, weight)));
         }
         let mut explained = self.explained.lock();
