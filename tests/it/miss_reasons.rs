@@ -201,6 +201,15 @@ fn a_router_explains_the_keys_of_another_and_the_prices_of_both_add_up() {
 }
 
 #[test]
+fn with_light_traffic_a_kind_has_its_name_after_few_gets() {
+    let server = [Process::start(Program::CacheNode, &["-t", "1"])];
+    let router = router(&server, &[]);
+    Misses::at(&router).read(&keys("sess:", 20), "compulsory");
+    let metrics = scrape::metrics(router.admin());
+    assert!(metrics.contains_key("router_prefix_requests_total{prefix=\"sess:\"}"));
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_flush_and_a_cold_change_cost_hits_and_a_warm_change_costs_none() {
     let servers = [(); 4].map(|()| Process::start(Program::CacheNode, &["-t", "1"]));

@@ -208,9 +208,15 @@ impl Recorder {
         let hot_keys = shared.proxy.registry.recent_keys();
         let large_keys = shared.proxy.registry.large_keys();
         let (reasons, causes) = self.explained.lock().recent();
-        self.readings
-            .lock()
-            .until(&reading(shared), (&hot_keys, &large_keys), (&reasons, causes))
+        let readings = self.readings.lock();
+        let before = readings.first_prefixes();
+        let sampled = shared.proxy.registry.by_prefix.lock().since(&before);
+        readings.until(
+            &reading(shared),
+            &sampled,
+            (&hot_keys, &large_keys),
+            (&reasons, causes),
+        )
     }
 
     pub(super) fn gets(&self, shared: &Shared) -> Vec<Gets> {

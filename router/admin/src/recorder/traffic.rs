@@ -36,11 +36,21 @@ impl Readings {
         self.0.push_back(reading);
     }
 
-    /// The traffic between the oldest reading and `now`. `reasons` has the misses per second of each prefix.
+    /// The counts by prefix at the oldest reading.
+    pub(crate) fn first_prefixes(&self) -> ByPrefix {
+        self.0
+            .front()
+            .map(|first| first.prefixes.clone())
+            .unwrap_or_default()
+    }
+
+    /// The traffic between the oldest reading and `now`. `sampled` has the samples of that time, and `reasons` the misses
+    /// per second of each prefix.
     #[expect(clippy::cast_precision_loss, reason = "rates")]
     pub(crate) fn until(
         &self,
         now: &Reading,
+        sampled: &ByPrefix,
         (hot_keys, large_keys): (&[HotKey], &BTreeMap<Vec<u8>, Carried>),
         (reasons, miss_causes): (&report::ByPrefix, Causes),
     ) -> Traffic {
@@ -49,21 +59,20 @@ impl Readings {
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
         let mut large_bytes = BTreeMap::<_, f64>::new();
         for (key, carried) in large_keys {
-            let prefixes = now.prefixes.keys().filter(|prefix| key.starts_with(prefix));
+            let prefixes = sampled.keys().filter(|prefix| key.starts_with(prefix));
             *large_bytes
                 .entry(prefixes.max_by_key(|prefix| prefix.len()))
                 .or_default() += rate(carried.bytes, 0);
         }
-        let prefixes = now.prefixes.iter().map(|(prefix, new)| {
+        let prefixes = sampled.iter().map(|(prefix, counts)| {
             let large_bytes = large_bytes.get(&Some(prefix)).copied().unwrap_or(0.0);
-            let old = before.prefixes.get(prefix).copied().unwrap_or_default();
-            let rate = |new, old| rate(new, old) * FOLLOW_EVERY as f64;
+            let rate = |samples| rate(samples, 0) * FOLLOW_EVERY as f64;
             Share {
                 name: key_text::write(prefix),
-                requests_per_second: rate(new.requests, old.requests),
-                hits_per_second: rate(new.hits, old.hits),
-                misses_per_second: rate(new.misses, old.misses),
-                bytes_per_second: rate(new.bytes, old.bytes).max(large_bytes),
+                requests_per_second: rate(counts.requests),
+                hits_per_second: rate(counts.hits),
+                misses_per_second: rate(counts.misses),
+                bytes_per_second: rate(counts.bytes).max(large_bytes),
                 miss_reasons: reasons.get(prefix).copied(),
                 main_reason: None,
             }
@@ -237,6 +246,7 @@ mod tests {
         });
         let traffic = readings.until(
             &reading(365),
+            &[].into(),
             (&Vec::from_iter(hot), &[].into()),
             (&[].into(), [].into()),
         );

@@ -1,6 +1,6 @@
 //! Counts a sample of the requests by the prefix of their key, for a bounded number of prefixes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use key_kinds::Kinds;
 
@@ -11,6 +11,8 @@ const ROUND: u32 = 2048;
 /// The samples that a prefix needs in one round to take another's place: 1 %. Keys that begin with a random
 /// word thus make no new series of metrics.
 const ENOUGH: u32 = ROUND / 100;
+/// The most samples of other keys that are kept, because their kinds may still get names.
+const UNNAMED_MAX: usize = 256;
 
 /// One sampled request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +46,15 @@ impl PrefixCounts {
             self.bytes += bytes as u64;
         }
     }
+
+    const fn minus(self, other: Self) -> Self {
+        Self {
+            requests: self.requests.saturating_sub(other.requests),
+            hits: self.hits.saturating_sub(other.hits),
+            misses: self.misses.saturating_sub(other.misses),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
 }
 
 /// Counts by prefix. The empty prefix stands for all keys that are not counted by name.
@@ -54,6 +65,8 @@ pub struct Prefixes {
     kinds: Kinds,
     named: ByPrefix,
     others: PrefixCounts,
+    /// The latest samples of `others`, oldest first.
+    unnamed: VecDeque<(Vec<u8>, Sampled)>,
     /// The samples of each prefix in this round, and their sum.
     round: BTreeMap<Box<[u8]>, u32>,
     samples: u32,
@@ -65,6 +78,7 @@ impl Default for Prefixes {
             kinds: Kinds::new(b':'),
             named: ByPrefix::new(),
             others: PrefixCounts::default(),
+            unnamed: VecDeque::new(),
             round: BTreeMap::new(),
             samples: 0,
         }
@@ -72,22 +86,36 @@ impl Default for Prefixes {
 }
 
 impl Prefixes {
-    pub(crate) fn count(&mut self, key: &[u8], sampled: Sampled) {
+    /// Learns from a key without counting it, and returns the name of its kind.
+    pub(crate) fn note<'k>(&mut self, key: &'k [u8]) -> &'k [u8] {
         if self.kinds.note(key) {
             self.drop_outdated();
         }
         let prefix = self.kinds.name(key);
+        if !prefix.is_empty() && self.named.len() < NAMED_MAX && !self.named.contains_key(prefix) {
+            self.named.insert(prefix.into(), PrefixCounts::default());
+        }
+        prefix
+    }
+
+    pub(crate) fn count(&mut self, key: &[u8], sampled: Sampled) {
+        let prefix = self.note(key);
         if !prefix.is_empty() {
             match self.round.get_mut(prefix) {
                 Some(count) => *count += 1,
                 None => drop(self.round.insert(prefix.into(), 1)),
             }
-            if self.named.len() < NAMED_MAX && !self.named.contains_key(prefix) {
-                self.named.insert(prefix.into(), PrefixCounts::default());
-            }
         }
-        let counts = self.named.get_mut(prefix);
-        counts.unwrap_or(&mut self.others).add(sampled);
+        if let Some(counts) = self.named.get_mut(prefix) {
+            counts.add(sampled);
+        } else {
+            self.others.add(sampled);
+            let is_full = self.unnamed.len() == UNNAMED_MAX;
+            let oldest = self.unnamed.pop_front_if(|_| is_full);
+            let mut kept = oldest.map(|(key, _)| key).unwrap_or_default();
+            key.clone_into(&mut kept);
+            self.unnamed.push_back((kept, sampled));
+        }
         self.samples += 1;
         if self.samples == ROUND {
             self.end_round();
@@ -131,6 +159,26 @@ impl Prefixes {
         }
     }
 
+    /// The samples since the counts were `before`. Those of a kind that has got its name meanwhile are under that name.
+    pub fn since(&self, before: &ByPrefix) -> ByPrefix {
+        let mut since = self.all();
+        for (prefix, counts) in &mut since {
+            *counts = counts.minus(before.get(prefix).copied().unwrap_or_default());
+        }
+        let others = since.remove(&[][..]).unwrap_or_default();
+        let latest = self.unnamed.iter().rev();
+        let mut moved = PrefixCounts::default();
+        for (key, sampled) in latest.take(usize::try_from(others.requests).unwrap_or(usize::MAX)) {
+            if let Some(counts) = since.get_mut(self.prefix_of(key)) {
+                counts.add(*sampled);
+                moved.add(*sampled);
+            }
+        }
+        since.insert(Box::default(), others.minus(moved));
+        since
+    }
+
+    /// The counts under the names that the samples had at their time. They never fall, so they suit metrics.
     pub(crate) fn all(&self) -> ByPrefix {
         let mut all = self.named.clone();
         all.insert(Box::default(), self.others);
@@ -202,5 +250,23 @@ mod tests {
         assert_eq!(prefixes.all().len(), NAMED_MAX + 1);
         assert!(prefixes.all()[&b"late:"[..]].misses > 700);
         assert_eq!(names.len(), NAMED_MAX + 2);
+    }
+
+    #[test]
+    fn the_samples_from_before_a_kind_had_its_name_count_under_it_in_a_span_of_time() {
+        let mut prefixes = Prefixes::default();
+        let count = |prefixes: &mut Prefixes, numbers: std::ops::Range<u32>| {
+            for number in numbers {
+                prefixes.count(format!("sess:{number}").as_bytes(), Sampled::Miss);
+                prefixes.count(b"plain", Sampled::Miss);
+            }
+        };
+        count(&mut prefixes, 0..5);
+        let before = prefixes.all();
+        count(&mut prefixes, 5..25);
+        let requests = |counts: super::ByPrefix| [&b"sess:"[..], b""].map(|prefix| counts[prefix].requests);
+        assert_eq!(requests(prefixes.since(&[].into())), [25, 25]);
+        assert_eq!(requests(prefixes.since(&before)), [20, 20]);
+        assert_eq!(requests(prefixes.all()), [10, 40]);
     }
 }

@@ -32,6 +32,13 @@ pub(crate) enum Followed {
     Tapped,
 }
 
+impl Followed {
+    /// Whether it is one of the few gets that a worker follows beyond one in [`EVERY`].
+    pub(crate) fn is_of_light_traffic(&self) -> bool {
+        matches!(self, Self::Get(get) if get.weight < f64::from(EVERY))
+    }
+}
+
 /// What a client has got for a followed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {

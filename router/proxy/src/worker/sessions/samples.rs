@@ -68,6 +68,10 @@ impl Tally {
         } in client.samples.extract_if(.., |sample| sample.seq == seq)
         {
             if let Some(followed) = followed {
+                // With light traffic, the samples alone would take minutes to name a kind, and each router another time.
+                if followed.is_of_light_traffic() {
+                    self.prefixes.lock().note(&key);
+                }
                 let outcome = self.outcome(got, place, &key);
                 if matches!(followed, Followed::Tapped) {
                     let bytes = reply_bytes(got, place, &key);
