@@ -8,6 +8,8 @@ use admin_api::key_text::is_unsafe;
 use service::text::{Align, wrap};
 
 pub(crate) const WIDTH: usize = 80;
+/// The uptimes of routers that were started together differ by up to this many seconds.
+pub(crate) const TOGETHER_SECONDS: u64 = 2;
 
 /// Replaces control characters by escapes such as `\x1b`. All text from the cluster passes through here.
 pub(crate) fn printable(text: &str) -> String {
@@ -98,10 +100,13 @@ pub(crate) fn millis(seconds: f64) -> String {
     format!("{millis:.decimals$} ms")
 }
 
-/// The time that the rates of routers with these uptimes cover: "the last minute", or less if all have just started.
+/// The time that the rates of routers with these uptimes cover: "the last minute", "the last 10 s" if all have just
+/// started, or "the last 10 to 60 s" if some have.
 pub(crate) fn rate_period(uptimes_seconds: impl Iterator<Item = u64>) -> String {
-    match uptimes_seconds.max() {
-        Some(seconds @ ..60) => format!("the last {} s", seconds.max(1)),
+    let periods = Vec::from_iter(uptimes_seconds.map(|seconds| seconds.clamp(1, 60)));
+    match periods.iter().min().zip(periods.iter().max()) {
+        Some((least, most)) if most - least > TOGETHER_SECONDS => format!("the last {least} to {most} s"),
+        Some((_, seconds @ ..60)) => format!("the last {seconds} s"),
         _ => "the last minute".to_owned(),
     }
 }
@@ -122,7 +127,7 @@ pub(crate) fn time(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{WIDTH, paragraph, printable, printable_json, table, time};
+    use super::{WIDTH, paragraph, printable, printable_json, rate_period, table, time};
 
     const HOSTILE: &str = "a\x1b[2J\x07\r\n\u{9b}1m\u{202e}é\\";
 
@@ -168,6 +173,14 @@ mod tests {
         assert_eq!(
             [5, 140, 750, 5400, 7200, 300_000].map(time),
             ["5 s", "2 min 20 s", "12 min", "1 h 30 min", "2 h", "3 days 11 h"]
+        );
+    }
+
+    #[test]
+    fn the_period_of_rates_names_a_router_that_has_just_started() {
+        assert_eq!(
+            [[600, 90], [12, 11], [600, 10]].map(|uptimes| rate_period(uptimes.into_iter())),
+            ["the last minute", "the last 12 s", "the last 10 to 60 s"]
         );
     }
 }

@@ -104,7 +104,7 @@ fn screen(cluster: &Overview, problems: &[Problem], notes: &BTreeSet<String>, se
     };
     out.extend(versions::summary(cluster).map(|summary| paragraph("Version   ", &summary)));
     out += &format!("Hit rate  {}\n", overview::hit_rate_in_words(cluster));
-    out.extend(why_reads_miss(cluster).map(|why| paragraph("Misses    ", &why)));
+    out.extend(overview::misses_in_words(cluster).map(|why| paragraph("Misses    ", &why)));
     for pool in &cluster.pools {
         let replicas = match change.copies.get(&pool.name) {
             Some(replicas) if members::lacks_coordinator(cluster) => {
@@ -552,7 +552,13 @@ mod tests {
                 router["report"]["uptime_seconds"] = json!(600);
             }
             cluster["routers"][1]["report"]["uptime_seconds"] = json!(uptime);
+            cluster["routers"][0]["report"]["miss_reasons"] = json!({"expired": 1.0});
             let (_, screen) = status(cluster);
+            assert_eq!(
+                screen.contains("In the last 3 to 60 s, 100 %"),
+                uptime == 3,
+                "{screen}"
+            );
             assert!(screen.contains(period), "{screen}");
         }
     }

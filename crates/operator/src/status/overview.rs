@@ -7,7 +7,7 @@ use admin_api::gets::Gets;
 use admin_api::overload::Recent;
 use miss_reason::{ByReason, Causes, add_causes, sentence};
 
-use crate::text::{percent, rate_period};
+use crate::text::{TOGETHER_SECONDS, percent, rate_period};
 
 /// For this long after its start, a router may still be learning the state of the cluster.
 const STARTING_SECONDS: u64 = 15;
@@ -79,6 +79,18 @@ pub(crate) fn why_reads_miss(cluster: &Overview) -> Option<String> {
         gets += report.hits_per_second + report.misses_per_second;
     }
     sentence(&misses, &causes, gets)
+}
+
+/// That sentence, for its place below the hit rate. After a restart it covers a longer time, which it then names.
+#[expect(clippy::cast_precision_loss, reason = "at most a minute")]
+pub(super) fn misses_in_words(cluster: &Overview) -> Option<String> {
+    let why = why_reads_miss(cluster)?;
+    let uptimes = cluster.reports().map(|(_, report)| report.uptime_seconds.min(60));
+    let is_longer = uptimes.max()? as f64 > gets(cluster).seconds + TOGETHER_SECONDS as f64;
+    Some(match is_longer {
+        true => format!("In {}, {why}", period(cluster)),
+        false => why,
+    })
 }
 
 pub(crate) const fn has_just_started(report: &Report) -> bool {

@@ -21,6 +21,14 @@ const SAME_EVENT_SECONDS: u64 = 15;
 /// Misses by the prefix under which their keys are counted.
 pub(crate) type ByPrefix = BTreeMap<Box<[u8]>, ByReason>;
 
+/// A router's figures per second in the last minute.
+#[derive(Debug, Default)]
+pub(crate) struct Rates {
+    pub gets: f64,
+    pub misses: ByReason,
+    pub causes: Causes,
+}
+
 /// What the rounds have found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Explained {
@@ -65,16 +73,16 @@ impl Explained {
         pools
     }
 
-    /// The misses per second in the last minute.
-    pub(crate) fn recent(&self) -> (ByPrefix, Causes) {
-        let seconds = self.recent.front().zip(self.recent.back());
-        let seconds = seconds.map_or(0.0, |(first, last)| (last.0 - first.0).as_secs_f64()) + 1.0;
+    /// The misses per second in the `period` before `now`, which is at most about a minute.
+    pub(crate) fn recent(&self, now: Instant, period: Duration) -> (ByPrefix, Causes) {
+        let seconds = period.as_secs_f64();
+        let rounds = self.recent.iter().filter(|(at, ..)| now < *at + period);
         let mut rates = ByPrefix::new();
-        for (prefix, misses) in self.recent.iter().flat_map(|(_, misses, _)| misses) {
+        for (prefix, misses) in rounds.clone().flat_map(|(_, misses, _)| misses) {
             *rates.entry(prefix.clone()).or_default() += misses.times(1.0 / seconds);
         }
         let mut causes = Causes::new();
-        for (.., more) in &self.recent {
+        for (.., more) in rounds {
             add_causes(&mut causes, more, 1.0 / seconds);
         }
         causes.retain(|name, _| self.is_server_down || name != Cause::ServerDown.name());
@@ -82,7 +90,7 @@ impl Explained {
     }
 
     /// The answer of this router alone.
-    pub(crate) fn report(&self, history: &History, now_unix: u64, gets_per_second: f64) -> Misses {
+    pub(crate) fn report(&self, history: &History, now_unix: u64, rates: Rates) -> Misses {
         let events = history
             .mark_ids()
             .zip(history.marks_with_costs())
@@ -106,14 +114,13 @@ impl Explained {
             });
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|event| event.at);
-        let (by_prefix, causes_per_second) = self.recent();
         let mut report = Misses {
             now_unix,
             is_complete: true,
             pools: self.pools(),
-            per_second: sum(by_prefix.into_values()),
-            causes_per_second,
-            gets_per_second,
+            per_second: rates.misses,
+            causes_per_second: rates.causes,
+            gets_per_second: rates.gets,
             events,
             ..Default::default()
         };
@@ -302,7 +309,7 @@ mod tests {
 
     use service::history::Tone;
 
-    use super::{About, EventKind, Explained, History, Misses, add};
+    use super::{About, ByReason, Duration, EventKind, Explained, History, Misses, Rates, add, sum};
 
     fn event(at: u64, text: &str, hits_lost: u64, normal: Option<u64>) -> Value {
         json!({"at": at, "text": text, "price": {"hits_lost": hits_lost, "normal_after_seconds": normal}})
@@ -394,7 +401,7 @@ mod tests {
             (explained, history, "so far"),
             (Explained::default(), restored, "before a router restarted"),
         ] {
-            let event = explained.report(&history, 200, 0.0).events.remove(0);
+            let event = explained.report(&history, 200, Rates::default()).events.remove(0);
             assert_eq!(event.about.as_ref(), Some(&about));
             let expected = format!("about 52 requests failed and about 8 hits lost {ending}");
             assert_eq!(event.price.unwrap().text, expected);
@@ -443,5 +450,19 @@ mod tests {
         };
         assert_eq!(count(("b is down", "b"), ("b was down for a moment", "b")), 1);
         assert_eq!(count(("the same words", "a"), ("the same words", "b")), 2);
+    }
+
+    #[test]
+    fn the_rate_of_misses_covers_its_period_however_few_rounds_there_were() {
+        let start = servers::clock::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut explained = Explained::default();
+        let misses = [(Box::default(), ByReason::from_fn(|_| 120.0))];
+        explained.add_round(at(10), misses.into(), [].into());
+        let rate = |now| {
+            let (by_prefix, _) = explained.recent(at(now), Duration::from_secs(60));
+            sum(by_prefix.into_values())[miss_reason::Reason::Evicted]
+        };
+        assert_eq!([rate(69), rate(71)], [2.0, 0.0]);
     }
 }

@@ -207,7 +207,8 @@ impl Recorder {
     pub(super) fn traffic(&self, shared: &Shared) -> traffic::Traffic {
         let hot_keys = shared.proxy.registry.recent_keys();
         let large_keys = shared.proxy.registry.large_keys();
-        let (reasons, causes) = self.explained.lock().recent();
+        let period = self.readings.lock().period(clock::now());
+        let (reasons, causes) = self.explained.lock().recent(clock::now(), period);
         let readings = self.readings.lock();
         let before = readings.first_prefixes();
         let sampled = shared.proxy.registry.by_prefix.lock().since(&before);
@@ -230,11 +231,15 @@ impl Recorder {
     /// Why the gets of this router miss, and what each event has cost.
     pub(super) fn misses(&self, shared: &Shared) -> Misses {
         let traffic = self.traffic(shared);
-        let gets = traffic.hits_per_second + traffic.misses_per_second;
+        let rates = report::Rates {
+            gets: traffic.hits_per_second + traffic.misses_per_second,
+            misses: traffic.miss_reasons,
+            causes: traffic.miss_causes,
+        };
         let history = self.history.lock();
         self.explained
             .lock()
-            .report(&history, clock::unix().as_secs(), gets)
+            .report(&history, clock::unix().as_secs(), rates)
     }
 
     pub(super) fn memory(&self, server: &str) -> Option<ServerMemory> {
@@ -365,6 +370,7 @@ async fn record(saved: SavedAtEnd) {
     loop {
         let now = clock::unix().as_secs();
         recorder.gets.lock().add(count_gets(shared));
+        recorder.readings.lock().add(reading(shared));
         if recorder.history.lock().is_due(now) {
             recorder.sample(shared, now, &mut before);
             recorder.outlook.take_reading(shared);
@@ -442,9 +448,7 @@ impl Recorder {
             pools.push((subject, with_memory(point, &pool_memory)));
         }
         let subject = Subject::new(Group::All, "");
-        let reading = reading(shared);
-        let point = rates(&subject, reading.all, stats::totals(&all));
-        self.readings.lock().add(reading);
+        let point = rates(&subject, reading(shared).all, stats::totals(&all));
         let first = std::iter::once((subject, with_memory(point, &all_memory)));
         let points = first.chain(pools).chain(servers.into_values());
         let suffix = machine(shared).map(|name| format!(", as seen from {name}"));

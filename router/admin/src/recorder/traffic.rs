@@ -26,7 +26,7 @@ pub(crate) struct Reading {
     pub prefixes: ByPrefix,
 }
 
-/// The readings of the last minute, oldest first.
+/// The readings of each second of the last minute, oldest first. With longer steps, the rates would not cover a minute.
 #[derive(Debug, Default)]
 pub(crate) struct Readings(VecDeque<Reading>);
 
@@ -34,6 +34,12 @@ impl Readings {
     pub(crate) fn add(&mut self, reading: Reading) {
         self.0.retain(|old| reading.at <= old.at + WINDOW);
         self.0.push_back(reading);
+    }
+
+    /// The time that the rates cover at `now`.
+    pub(crate) fn period(&self, now: Instant) -> Duration {
+        let first = self.0.front().map_or(now, |first| first.at);
+        (now - first).max(Duration::from_secs(1))
     }
 
     /// The counts by prefix at the oldest reading.
@@ -55,7 +61,7 @@ impl Readings {
         (reasons, miss_causes): (&report::ByPrefix, Causes),
     ) -> Traffic {
         let before = self.0.front().unwrap_or(now);
-        let seconds = (now.at - before.at).as_secs_f64().max(1.0);
+        let seconds = self.period(now.at).as_secs_f64();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
         let mut large_bytes = BTreeMap::<_, f64>::new();
         for (key, carried) in large_keys {
