@@ -104,6 +104,15 @@ fn write(node: &Node, mut lines: Lines<'_>) {
         lines
             .line("hearth_restore", directory.restored.outcome)
             .line("hearth_restored_items", directory.restored.items);
+        // A refill then leaves out the items that the node had evicted before its restart.
+        if let Some(saved_at) = directory.restored.saved_at
+            && node.store.is_about_to_evict()
+        {
+            lines.line(
+                "hearth_full_restore_age_seconds",
+                node.now().0.saturating_sub(saved_at.0),
+            );
+        }
     }
 }
 

@@ -505,6 +505,11 @@ impl Store {
         }
     }
 
+    /// Whether a shard has next to no room left, so that new items soon evict others.
+    pub(crate) fn is_about_to_evict(&self) -> bool {
+        self.shards.iter().any(|shard| shard.0.lock().is_about_to_evict())
+    }
+
     /// Why a shard cannot grow to its share of the memory limit.
     pub(crate) fn shortage(&self) -> Option<Shortage> {
         self.shards.iter().find_map(|shard| shard.0.lock().shortage())

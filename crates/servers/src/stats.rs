@@ -86,6 +86,8 @@ pub struct ServerStats {
     pub savers: Option<String>,
     /// How long ago the restored contents began empty.
     pub contents_age_ms: Option<u64>,
+    /// How long ago a `cache-node` has saved the restored items. `None` while it has room.
+    pub full_restore_age_seconds: Option<u64>,
     /// The last order to forget keys that a `cache-node` has carried out, and the items that all orders have removed.
     pub last_forget_order: Option<u64>,
     pub forgotten_items: Option<u64>,
@@ -204,6 +206,7 @@ impl ServerStats {
 
             "contents_saved_by" => self.saved_by = text(),
             "contents_savers" => self.savers = text(),
+            "hearth_full_restore_age_seconds" => self.full_restore_age_seconds = number(),
             "contents_age_ms" => self.contents_age_ms = number(),
             "hearth_forget_done" => self.last_forget_order = number(),
             "hearth_forgotten_items" => self.forgotten_items = number(),

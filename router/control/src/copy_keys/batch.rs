@@ -80,6 +80,7 @@ impl Batches<'_> {
         mut items: Vec<Listed>,
     ) -> io::Result<Result<u64, Missed>> {
         items.retain(|item| !(self.is_mending && item.key.ends_with(MARKER_SUFFIX)));
+        items.retain(|item| !to.has_decided_on(item));
         let listed = items.len();
         let Ok(items) = to.would_keep(items).await else {
             return Ok(Err(Missed::NewOwner));

@@ -23,6 +23,8 @@ const DISK_LOOK: Duration = Duration::from_millis(20);
 const DISK_PAUSE: Duration = Duration::from_millis(200);
 /// memcached keeps items up to this size in memory, unless `ext_item_size` says otherwise.
 const DISK_ITEM_MIN_BYTES: u64 = 512;
+/// Two servers count an idle time in whole seconds, and at different moments.
+const IDLE_SLACK_SECONDS: u64 = 2;
 
 /// Whether the server can take copies, which needs meta commands and cas uniques.
 pub async fn holds_placeholders(connection: &mut Connection, server: &Server) -> io::Result<bool> {
@@ -53,6 +55,8 @@ pub(super) struct NewOwner {
     /// After how many idle seconds it does, if at all.
     idle_eviction_seconds: Option<u64>,
     looked: Option<Instant>,
+    /// How long ago a server that is full after a restart has saved its items. `None` in a migration, whose keys are new to it.
+    saved_seconds_ago: Option<u64>,
 }
 
 /// The extstore of a memcached, or the flash of a `cache-node`, while it has room. Evictions then show only that items
@@ -69,6 +73,11 @@ struct Disk {
 fn lost_despite_room(stats: &ServerStats) -> Option<u64> {
     let has_room = stats.disk_used_bytes? < stats.disk_limit_bytes? / 10 * 9;
     has_room.then(|| stats.evictions.from_lru.unwrap_or(0) + stats.disk_refusals)
+}
+
+/// Whether the item had no access in the last `seconds`, and has earned no further turn.
+fn is_unused_for(item: &Listed, seconds: u64) -> bool {
+    item.idle > Some(seconds.saturating_add(IDLE_SLACK_SECONDS)) && item.turns.unwrap_or(0) == 0
 }
 
 #[derive(Clone, Copy)]
@@ -89,8 +98,11 @@ impl NewOwner {
         let mut connection = ledger.connect(server, epoch).await?;
         let holds_placeholders = holds_placeholders(&mut connection, server).await?;
         let mut disk = None;
-        if holds_placeholders && let Some(lost) = lost_despite_room(&ServerStats::ask(&mut connection).await?)
-        {
+        let stats = match holds_placeholders {
+            true => ServerStats::ask(&mut connection).await?,
+            false => ServerStats::default(),
+        };
+        if let Some(lost) = lost_despite_room(&stats) {
             let settings = connection.stats_of(b"settings").await?;
             let item_min_bytes = settings.get("ext_item_size").and_then(|bytes| bytes.parse().ok());
             disk = Some(Disk {
@@ -100,7 +112,13 @@ impl NewOwner {
                 was_overrun: false,
             });
         }
+        let is_refill_of_memory = epoch.is_none() && disk.is_none();
         Ok(Self {
+            saved_seconds_ago: if is_refill_of_memory {
+                stats.full_restore_age_seconds
+            } else {
+                None
+            },
             connection,
             window,
             holds_placeholders,
@@ -110,6 +128,13 @@ impl NewOwner {
             idle_eviction_seconds: None,
             looked: None,
         })
+    }
+
+    /// Whether the server has either kept the item in its restart, or evicted it before. A copy would only evict another
+    /// item, which may be the last replica of its key. The server's own statistics show that only once it has happened.
+    pub(super) fn has_decided_on(&self, item: &Listed) -> bool {
+        self.saved_seconds_ago
+            .is_some_and(|seconds| is_unused_for(item, seconds))
     }
 
     /// Drops items that would evict more recently used ones from a full server.
@@ -198,5 +223,29 @@ impl NewOwner {
             self.idle_eviction_seconds = stats.idle_eviction_seconds;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Listed, is_unused_for};
+
+    #[test]
+    fn a_server_that_was_restored_full_gets_only_items_that_are_new_or_in_use() {
+        for (idle, turns, is_copied) in [
+            (Some(900), None, false),
+            (Some(900), Some(0), false),
+            (Some(900), Some(1), true),
+            (Some(30), None, true),
+            // A key whose write the server has missed comes from no list.
+            (None, None, true),
+        ] {
+            let item = Listed {
+                idle,
+                turns,
+                ..Listed::default()
+            };
+            assert_eq!(!is_unused_for(&item, 30), is_copied, "{idle:?} {turns:?}");
+        }
     }
 }

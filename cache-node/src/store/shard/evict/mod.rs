@@ -180,6 +180,11 @@ impl Shard {
         !self.is_met(Need::Room(self.eighths(1)))
     }
 
+    /// Whether less than a 32nd of the shard is free.
+    pub(in crate::store) fn is_about_to_evict(&self) -> bool {
+        !self.is_met(Need::Room(self.eighths(1) / 4))
+    }
+
     /// The free frames beyond the reserve.
     pub(super) fn spare_frames(&self) -> usize {
         self.arena.available().saturating_sub(self.reclaim.reserve) as usize
