@@ -23,7 +23,8 @@ fn router(admin: &[&str]) -> Process {
 const MOVE: &str = r#"{"servers": ["n0=127.0.0.1:2"], "force": true}"#;
 
 /// Paths that only other routers call, so that the manual does not list them.
-const BETWEEN_ROUTERS: [&str; 8] = [
+const BETWEEN_ROUTERS: [&str; 9] = [
+    "/coordinator/raft",
     "/coordinator/records",
     "/history/recorded",
     "/history/step",

@@ -17,6 +17,8 @@ pub struct Role {
     pub reaches_coordinator: bool,
     /// The admin addresses of the other routers, including lost ones.
     pub routers: Vec<String>,
+    /// The members that vote, by the names of their servers. Only an elected coordinator lists them.
+    pub voters: Vec<String>,
     /// The same facts for other routers, signed with the admin token.
     pub signed: String,
 }
@@ -27,7 +29,7 @@ pub struct Role {
 pub struct Coordinator {
     /// The id that the cluster got when it was founded.
     pub cluster_id: String,
-    /// It starts at 1, and grows with each promotion.
+    /// It starts at 1, and grows with each promotion and election.
     pub term: u64,
     pub router: String,
     pub name: String,

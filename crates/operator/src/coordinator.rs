@@ -37,6 +37,12 @@ fn move_of_role(plan: &Promotion) -> Result<String, String> {
                 format!("{name} waits for the upgrade of the machines of {servers}, which do not answer.");
             return Ok(paragraph("", &facts) + &paragraph("Warning: ", warning));
         }
+        How::TakeOver if former == name => paragraph(
+            "",
+            &format!(
+                "Too few voters answer. {name} takes over, with the newest records of the routers that it reaches."
+            ),
+        ),
         How::TakeOver => paragraph(
             "",
             &format!(

@@ -1,10 +1,11 @@
-//! `GET /coordinator`, `POST /coordinator/promote` and `POST /coordinator/records`.
+//! `GET /coordinator`, and the `POST` requests below it.
 
 use std::sync::Arc;
 
 use admin_api::checks::Unready;
 use admin_api::refusal::Code;
 use axum::Json;
+use axum::body::{Body, to_bytes};
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
@@ -93,6 +94,14 @@ pub(super) async fn records(State(admin): State<Admin>, body: Posted) -> Answer 
     let role = role(&admin).map_err(bad)?;
     let Records { successor } = body.read()?;
     Ok(Json(to_its_end(async move { role.holdings(successor).await }).await?).into_response())
+}
+
+pub(super) async fn raft(State(admin): State<Admin>, body: Body) -> Answer {
+    let role = role(&admin).map_err(bad)?;
+    let bytes = to_bytes(body, consensus::REQUEST_BYTES_MAX).await;
+    let request = consensus::Request::parse(&bytes.map_err(|error| bad(error.to_string()))?).map_err(bad)?;
+    let reply = to_its_end(async move { Ok::<_, String>(role.answer_voter(request).await) }).await?;
+    Ok(reply.into_response())
 }
 
 /// Runs a move of the role in a task, so that a client that hangs up does not stop it halfway.

@@ -195,6 +195,7 @@ pub fn router(admin: Admin) -> Router {
         .route("/routers/remove", post(lost_router::remove))
         .route("/coordinator", get(coordinator::describe))
         .route("/coordinator/promote", post(coordinator::promote))
+        .route("/coordinator/raft", post(coordinator::raft))
         .route("/coordinator/records", post(coordinator::records))
         .route("/keys/inspect", post(key::inspect))
         .route("/keys/delete", post(delete::by_prefix))
@@ -225,7 +226,7 @@ pub fn router(admin: Admin) -> Router {
 }
 
 /// All URL paths of the admin server. The error for an unknown path suggests a similar one from this list.
-const PATHS: [&str; 50] = [
+const PATHS: [&str; 51] = [
     "/",
     "/history",
     "/history/step",
@@ -268,6 +269,7 @@ const PATHS: [&str; 50] = [
     "/routers/remove",
     "/coordinator",
     "/coordinator/promote",
+    "/coordinator/raft",
     "/coordinator/records",
     "/keys/inspect",
     "/keys/delete",

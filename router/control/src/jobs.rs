@@ -22,6 +22,7 @@ use super::clean_ups::StaleKeys;
 use super::copy_keys::holds_placeholders;
 use super::machines::{Candidate, Comparison, Past};
 use super::same_server::{PROBE_MIN, expect_no_member, stats_of};
+use crate::progress_log::progress;
 use crate::shared::Shared;
 use proxy::server_lists::other_routers;
 use proxy::shared::Uncleaned;
@@ -244,7 +245,7 @@ pub(super) async fn clean(shared: &Shared, server: &Server, stale: StaleKeys, or
     }
     match swept {
         Swept::Deleted(deleted) => {
-            info!(server = name, deleted, emptied, "server cleaned");
+            progress!(shared.is_founding(); server = name, deleted, emptied, "server cleaned");
             shared.change.cleaned.fetch_add(1, Relaxed);
             Outcome::Done
         }

@@ -4,6 +4,8 @@ use coordination::records::PoolRecord;
 use placement::transition::{Phase, Server};
 use tracing::info;
 
+use crate::progress_log::progress;
+
 /// A server as `--sharded` and `hearth add` take it.
 pub(super) fn entry(server: &Server) -> String {
     match server.name == server.address {
@@ -20,7 +22,7 @@ fn only_in(list: &[Server], other: &[Server]) -> Option<String> {
 }
 
 /// Logs what has happened between two versions of a pool's record. A router can miss phases, even all of them.
-pub(super) fn step(pool: &str, before: &PoolRecord, now: &PoolRecord) {
+pub(super) fn step(pool: &str, before: &PoolRecord, now: &PoolRecord, is_founding: bool) {
     let was_steady = before.phase == Phase::Steady;
     let is_steady = now.phase == Phase::Steady;
     let has_other_servers = before.new != now.new;
@@ -38,21 +40,21 @@ pub(super) fn step(pool: &str, before: &PoolRecord, now: &PoolRecord) {
             true => "no items are migrated, so each key that moves misses once",
             false => "the items of the keys that move are migrated",
         };
-        info!(
-            event = "resize_began",
+        progress!(
+            is_founding; event = "resize_began",
             pool, joining, leaving, effect, "resize began"
         );
     }
     if before.phase != now.phase {
-        info!(pool, phase = now.phase.name(), "phase of a resize");
+        progress!(is_founding; pool, phase = now.phase.name(), "phase of a resize");
     }
     if is_steady && (!was_steady || has_other_servers) {
         let former = if was_steady { &before.new } else { &before.old };
         let joined = only_in(&now.new, former);
         let left = only_in(former, &now.new);
         let servers = now.new.len();
-        info!(
-            event = "resize_ended",
+        progress!(
+            is_founding; event = "resize_ended",
             pool, joined, left, servers, "resize ended"
         );
     }

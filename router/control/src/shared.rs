@@ -18,9 +18,11 @@ use tokio::sync::watch;
 
 use super::change_status::ChangeStatus;
 use crate::role::Role;
+use proxy::counters::WorkerCounters;
 use proxy::counters::pools::Pools;
 use proxy::database::{Connect, Database};
 use proxy::settings::StateSource;
+use proxy::wire::request::Op;
 
 /// The state of a router. Its workers see only `proxy`.
 pub struct Shared {
@@ -56,6 +58,12 @@ impl Shared {
     pub fn routers(&self) -> usize {
         let listed = (self.proxy.cluster.as_ref()).map_or(0, |cluster| cluster.view.lock().routers.len());
         listed.max(self.proxy.server_lists.other_routers() + 1)
+    }
+
+    /// Whether this member takes part in a founding, and no client has used it. Its resizes then move no item.
+    pub(crate) fn is_founding(&self) -> bool {
+        let requests = |worker: &WorkerCounters| Op::ALL.into_iter().map(|op| worker.requests.get(op)).sum();
+        self.role.as_ref().is_some_and(|role| role.is_new()) && self.proxy.registry.sum(requests) == 0
     }
 
     /// Where the cluster's records are kept, for operators.

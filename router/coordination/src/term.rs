@@ -8,7 +8,7 @@ use crate::store::Snapshot;
 
 /// The key of the record with the store's *line*, after the cluster's prefix.
 ///
-/// A line is an unbroken history of records, and is named by the term in which it began. A hand-over continues the line.
+/// A line is an unbroken history of records, and is named by the term in which it began. A hand-over or an election continues it.
 /// A takeover begins a new one, because the former coordinator may have written more than any other router has read.
 /// Epochs and revisions can only be compared within one line.
 pub const LINE: &str = "coordinator/line";
@@ -37,7 +37,7 @@ impl PartialOrd for Origin {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Term {
     pub origin: Origin,
-    /// Only an operator raises it.
+    /// A promotion raises it, and so does an election among members.
     pub number: u64,
     /// The id of the router that was promoted. It decides between two promotions that did not know of each other.
     pub promoted: String,

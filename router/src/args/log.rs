@@ -26,7 +26,8 @@ const LEVELS: [(LevelFilter, &[&str]); 6] = [
 /// An unknown level, with the known ones.
 pub(crate) fn levels(text: &str) -> Result<Targets, String> {
     let mut default = LevelFilter::INFO;
-    let mut modules = Vec::new();
+    // It logs each step of Raft, and each request to a machine that is off as an error.
+    let mut modules = vec![("openraft".to_owned(), LevelFilter::OFF)];
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.split_once('=') {
             Some((module, named)) => {
@@ -71,7 +72,7 @@ fn level(name: &str) -> Result<LevelFilter, String> {
 mod tests {
     use super::levels;
     use tracing::Level;
-    use tracing_subscriber::filter::{LevelFilter, Targets};
+    use tracing_subscriber::filter::LevelFilter;
 
     #[test]
     fn levels_have_the_names_that_other_programs_give_them() {
@@ -82,7 +83,11 @@ mod tests {
             ("none", LevelFilter::OFF),
             ("", LevelFilter::INFO),
         ] {
-            assert_eq!(levels(text), Ok(Targets::new().with_default(level)), "{text:?}");
+            assert_eq!(
+                levels(text).map(|levels| levels.default_level()),
+                Ok(Some(level)),
+                "{text:?}"
+            );
         }
     }
 
@@ -96,6 +101,7 @@ mod tests {
         assert!(shows("router=debug", "router::startup"));
         assert!(!shows("router::worker=debug", "proxy::upstream"));
         assert!(!shows("router=debug", "coordination::link"));
+        assert!(!shows("debug", "openraft::core") && shows("openraft=debug", "openraft::core"));
     }
 
     #[test]

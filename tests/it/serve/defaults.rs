@@ -163,3 +163,16 @@ fn members_find_their_addresses_and_name_a_closed_port() {
     assert!(second.is_running());
     assert_eq!(hits(&mut client(2), "1"), KEYS);
 }
+
+#[test]
+fn a_founding_logs_no_resize_and_no_epoch_but_the_first() {
+    let mut site = Site::new(&[2, 3, 4]);
+    site.found();
+    super::healing::await_voters(&site, "web2 web3 web4");
+    for member in site.running.values() {
+        let log = member.stderr();
+        let counts =
+            ["resize", "epoch=", "no router that this one reaches"].map(|words| log.matches(words).count());
+        assert_eq!(counts, [0, 1, 0], "{log}");
+    }
+}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use consensus::{Line, Request};
 use coordination::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 use decisions::role::{Claim, Holdings};
 use host::simulation::{Listener, Machine, Stream, connect};
@@ -111,6 +112,19 @@ impl Network for Calls {
         let ask = async move |host: Host| Ok(host.role().holdings(successor).await);
         let answer = self.client_of(address, None).call_host(timeout, ask).await;
         answer.map_err(|error| error.to_string())?
+    }
+
+    fn line(&self, address: &str) -> Box<dyn Line> {
+        Box::new(self.client_of(address, None))
+    }
+}
+
+#[async_trait]
+impl Line for Client {
+    async fn send(&self, request: String, timeout: Duration) -> Result<String, String> {
+        let request = Request::parse(request.as_bytes())?;
+        let ask = async move |host: Host| Ok(host.role().answer_voter(request).await);
+        (self.call_host(timeout, ask).await).map_err(|error| error.to_string())
     }
 }
 

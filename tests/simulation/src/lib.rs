@@ -55,6 +55,7 @@ mod client;
 
 mod commands;
 mod editors;
+mod elections;
 mod idle_sessions;
 mod load;
 mod users;

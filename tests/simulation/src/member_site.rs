@@ -21,6 +21,7 @@ use super::story::{Verdict, eventually};
 use super::world::{Broken, World};
 use control::role::Force;
 use coordination::records::OnPartition;
+use decisions::role::Report;
 
 /// Enough for eleven machines, or for five and two more in each event.
 const ADDRESSES: usize = 12;
@@ -29,6 +30,9 @@ const ONE_NAME: &str = "cache.test";
 pub(super) const SYNC_MAX: Duration = Duration::from_secs(100);
 /// A restart of a server is noticed within this time.
 pub(super) const NOTICE_MAX: Duration = Duration::from_secs(3);
+
+/// A voter that has gone is replaced within this time.
+const VOTERS_MAX: Duration = Duration::from_secs(15);
 
 /// A machine, wherever it boots.
 #[derive(Clone)]
@@ -310,16 +314,49 @@ impl Site {
                 .find_map(|member| self.machine(member.0).inspect(|| unrest(member)))
         })
         .await
+            && eventually(world, Broken::NoRest, VOTERS_MAX, async || self.unfit_voters()).await
             && eventually(world, Broken::TwoCoordinators, NOTICE_MAX, rivals).await
     }
 
+    /// What the member at `address` reports of the coordinator's role.
+    pub(super) fn report(&self, address: usize) -> Option<Report> {
+        let role = self.world.running(address)?.shared.role.clone()?;
+        Some(self.machine(address).inspect(|| role.report()))
+    }
+
+    /// The report of the running member with the highest claim among those that have the role.
+    pub(super) fn coordinator(&self) -> Option<Report> {
+        let reports = self
+            .addresses()
+            .into_iter()
+            .filter_map(|address| self.report(address));
+        reports
+            .filter(Report::is_coordinator)
+            .max_by_key(|report| report.claim.clone())
+    }
+
+    /// Says so unless as many running members vote as the manual says, and each of them knows that.
+    fn unfit_voters(&self) -> Option<String> {
+        let wanted = [0, 0, 0, 3, 3].get(self.addresses().len()).copied().unwrap_or(5);
+        let Some(coordinator) = self.coordinator() else {
+            return Some("no member is the coordinator".to_owned());
+        };
+        let voters = coordinator.voting.map_or_default(|own| own.voters);
+        let reports = self
+            .addresses()
+            .into_iter()
+            .filter_map(|address| self.report(address));
+        let voting = reports.filter(|report| {
+            let name = report.presence.as_ref().map_or("", |own| own.voter_name());
+            voters.contains(name) && report.voting.as_ref().is_some_and(|own| own.voters == voters)
+        });
+        let voting = voting.count();
+        ((voting, voters.len()) != (wanted, wanted))
+            .then(|| format!("{voting} of {voters:?} vote, not {wanted}"))
+    }
+
     pub(super) fn leads(&self, address: usize) -> bool {
-        let role = self
-            .world
-            .running(address)
-            .and_then(|running| running.shared.role.clone());
-        self.machine(address)
-            .inspect(|| role.is_some_and(|role| role.report().is_coordinator()))
+        self.report(address).is_some_and(|report| report.is_coordinator())
     }
 
     pub(super) async fn cut(

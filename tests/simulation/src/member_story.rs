@@ -18,8 +18,8 @@ use control::role::Force;
 
 /// After a partition into equal halves, both have applied each other's pending deletes within this time.
 const HEALING_MAX: Duration = Duration::from_secs(4);
-/// A majority has a new coordinator within this time.
-const TAKEOVER_MAX: Duration = Duration::from_secs(20);
+/// A majority has a new coordinator within this time, also after some split votes.
+const ELECTION_MAX: Duration = Duration::from_secs(8);
 const ROWS: usize = 12;
 const SESSIONS: usize = 24;
 
@@ -33,12 +33,20 @@ pub(super) async fn tell(plan: MemberPlan) -> Verdict {
             spawn_local(Rc::clone(&site).work(Dice(dice.roll())));
         }
         site.store_sessions().await;
+        let group = || site.coordinator()?.claim?.group;
+        let founded = group();
         for event in &plan.events {
             tracing::info!("begins: {event:?}");
             let keeps_items = site.happen(*event).await;
             tracing::info!("ends: {event:?}");
             if !site.await_sync().await {
                 break;
+            }
+            if group().is_some_and(|group| Some(group) != founded) {
+                world.fail(
+                    Broken::TwoCoordinators,
+                    format!("a member has taken over without an election after {event:?}"),
+                );
             }
             match keeps_items {
                 true => site.expect_sessions(event).await,
@@ -106,7 +114,7 @@ impl Site {
             (!majority.iter().any(|member| self.leads(*member)))
                 .then(|| "the majority has no coordinator".to_owned())
         };
-        eventually(&self.world, Broken::NoRecovery, TAKEOVER_MAX, has_one).await;
+        eventually(&self.world, Broken::NoRecovery, ELECTION_MAX, has_one).await;
     }
 
     /// Returns whether the manual promises that all items stay.
@@ -221,9 +229,15 @@ impl Site {
                         .borrow_mut()
                         .push(elapsed()..elapsed() + lasts + HEALING_MAX);
                 }
+                let voters = self
+                    .coordinator()
+                    .and_then(|own| own.voting)
+                    .map_or_default(|own| own.voters);
+                let votes = |member: &&usize| voters.contains(&self.running.borrow()[*member].0.name);
+                let has_most_votes = 2 * majority.iter().filter(votes).count() > voters.len();
                 let meanwhile = async {
                     sleep(lasts).await;
-                    if !is_even && lasts >= TAKEOVER_MAX {
+                    if has_most_votes && lasts >= ELECTION_MAX {
                         self.expect_coordinator(majority).await;
                     }
                 };

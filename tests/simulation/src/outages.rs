@@ -100,8 +100,8 @@ fn the_plan_of_each_rule_for_outages_fails_without_it() {
     let plans = fs::read_to_string(RULE_PLANS).unwrap();
     let lines = plans.lines().filter(|line| !line.starts_with('#'));
     let unnoticed = side_by_side(lines, |line| {
-        let [rule, seed, path] = Vec::from_iter(line.split(' '))[..] else {
-            panic!("{line}: expected a rule, a seed and a path");
+        let [rule, seed, path, first] = Vec::from_iter(line.split(' '))[..] else {
+            panic!("{line}: expected a rule, a seed, a path and a timing");
         };
         let plan = OutagePlan {
             stages: path == "staged",
@@ -115,7 +115,8 @@ fn the_plan_of_each_rule_for_outages_fails_without_it() {
             let is_broken = |without| !run(&plan, without, false).0.broken.is_empty();
             is_broken(Some(rule.to_owned())) && !is_broken(None)
         };
-        let timing = (0..TIMINGS).position(needs_rule);
+        let first: u64 = first.parse().expect("a timing");
+        let timing = (first..first + TIMINGS).find(|timing| needs_rule(*timing));
         println!("without {rule}, the first timing that fails is {timing:?}");
         timing.is_none().then_some(rule)
     });

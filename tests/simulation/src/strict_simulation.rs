@@ -37,7 +37,9 @@ fn the_simulation_detects_the_harm_of_each_fault() {
                 .broken
                 .contains_key(&promise)
         };
-        (!(first..first + SEEDS_TRIED).any(breaks)).then_some(fault)
+        let seed = (first..first + SEEDS_TRIED).find(|seed| breaks(*seed));
+        println!("the first seed in which {fault:?} does harm is {seed:?}");
+        seed.is_none().then_some(fault)
     });
     assert_eq!(Vec::from_iter(undetected.into_iter().flatten()), []);
 }

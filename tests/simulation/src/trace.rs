@@ -6,7 +6,9 @@ use std::{env, fmt, io};
 
 use host::simulation::{self, Machine, elapsed};
 use regex_lite::Regex;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::layer::SubscriberExt as _;
 
 /// Gets the lines of a trace.
 pub(super) type Sink = fn(&str);
@@ -49,7 +51,10 @@ pub(super) fn with_logs<T>(sink: Sink, run: impl FnOnce() -> T) -> T {
         .with_target(false)
         .with_max_level(tracing::Level::DEBUG)
         .with_writer(move || Lines(sink));
-    tracing::subscriber::with_default(logs.finish(), run)
+    let without_raft = Targets::new()
+        .with_default(LevelFilter::DEBUG)
+        .with_target("openraft", LevelFilter::OFF);
+    tracing::subscriber::with_default(logs.finish().with(without_raft), run)
 }
 
 /// Returns the result of `run`, and the lines that it has sent to its sink.

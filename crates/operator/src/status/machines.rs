@@ -1,6 +1,6 @@
 //! One row for each machine of a cluster of members, for `hearth status` and the dashboard.
 
-use admin_api::change::Change;
+use admin_api::change::{Change, Trouble};
 use admin_api::checks::{Contact, Overview, Pool, Router, Server, Unready};
 use serde::Serialize;
 use service::number::count;
@@ -93,10 +93,14 @@ fn machine(
         .or(router.map(|router| without_port(&router.name)));
     let name = name.unwrap_or_default();
     let in_sync = placed.map(|(pool, server)| is_in_sync(cluster, pool, server));
+    // The last coordinator has left that role if it finds none itself.
+    let has_lost_coordinator = (report.and_then(|report| report.change.cluster.as_ref()))
+        .is_some_and(|role| role.trouble_code == Some(Trouble::Coordinator));
     Machine {
         name: name.to_owned(),
         state: state(cluster, change, router, placed),
         is_coordinator: coordinator(cluster)
+            .filter(|_| !has_lost_coordinator)
             .is_some_and(|coordinator| without_port(&coordinator.name).eq_ignore_ascii_case(name)),
         in_sync: in_sync.filter(|in_sync| !in_sync || !lacks_coordinator(cluster)),
         address: server.map(|server| server.address.clone()),

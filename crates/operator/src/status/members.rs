@@ -153,10 +153,10 @@ fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
             "run `hearth promote` on another machine, because none takes over while a member runs 0.5.0 or older. Then run"
         }
         true if 2 * down(cluster).count() < servers => {
-            "wait until another machine has taken over, which takes about 15 s, or run `hearth promote` there. Then run"
+            "wait until the others have elected a coordinator, which takes a few seconds, or run `hearth promote` on one. Then run"
         }
-        true => "run `hearth promote` on another machine, and then",
-        false => "run",
+        false if !lacks_coordinator(cluster) => "run",
+        _ => "run `hearth promote` on another machine, and then",
     };
     // The removal of one machine would wait for the others that are down.
     let others = down(cluster).filter(|other| other.name != server.name);

@@ -29,6 +29,7 @@ use super::new_owner::NewOwner;
 use super::progress::Copying;
 use super::seen::Seen;
 use super::unlisted;
+use crate::progress_log::progress;
 use crate::shared::Shared;
 use proxy::route::engine::task::join_all;
 use proxy::route::pool::hash::ring::KeyRing;
@@ -149,7 +150,8 @@ impl Source {
             )),
             Ok(Pass { copied, .. }) => {
                 if !self.copying.is_stopped() {
-                    info!(
+                    progress!(
+                        copied == 0;
                         server = name,
                         copied, "all items that other servers need from this one are migrated"
                     );

@@ -20,13 +20,14 @@ use invalidation::{InForce, Rings as _};
 use placement::transition::{Phase, ResizeRecord, addresses};
 use servers::clock;
 use servers::server::{Address, Listed, Source, unpinned};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::state::Driver;
 use crate::builder::expect_same_hashes;
 use crate::clean_ups::{Share, Shares, StaleKeys};
 use crate::error::ChangeError;
 use crate::layout::{Layout, Placement, REPLICATED, Records, SCATTERED, special_kind};
+use crate::progress_log::progress;
 use crate::resize_log;
 use crate::saved::{Saved, SavedRecord};
 use crate::shared::Shared;
@@ -486,7 +487,8 @@ impl Driver {
             .chain(old_owners)
             .filter_map(|server| Some(&server.tls.as_ref()?.files));
         self.shared.proxy.settings.tls.keep(files);
-        info!(
+        progress!(
+            config.epoch > 1 && self.shared.is_founding();
             epoch = config.epoch,
             checksum = format!("{:016x}", config.checksum()),
             "configuration in use"
@@ -551,7 +553,7 @@ impl Driver {
                 self.warn_of_other_replicas(pool, record);
                 continue;
             };
-            resize_log::step(pool, known, record);
+            resize_log::step(pool, known, record, self.shared.is_founding());
             if known.phase != record.phase && record.phase == Phase::Fence {
                 self.shared.change.items_left.lock().remove(pool);
             }

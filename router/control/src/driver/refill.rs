@@ -7,10 +7,11 @@ use coordination::records::PoolRecord;
 use decisions::{Copies, Job, Outcome};
 use invalidation::Gaps;
 use placement::transition::Server;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::state::Driver;
 use crate::change_status::PoolReplicas;
+use crate::progress_log::progress;
 
 impl Driver {
     /// Collects the keys whose writes each replica has missed from the ledger of pending deletes, and reports
@@ -71,7 +72,7 @@ impl Driver {
         for (pool, now) in &pools {
             match before.get(pool).filter(|before| before.full != now.full) {
                 Some(_) if now.full >= now.wanted => {
-                    info!(pool, copies = now.full, "all replicas are in sync")
+                    progress!(self.shared.is_founding(); pool, copies = now.full, "all replicas are in sync")
                 }
                 Some(before) if now.full < before.full => {
                     warn!(

@@ -16,7 +16,7 @@ use invalidation::{Hold, Peers};
 use servers::clock;
 use servers::health::eject::Ejector;
 use tokio::task::{AbortHandle, JoinSet};
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use crate::admin_requests::AdminRequests;
 use crate::builder::Builder;
@@ -29,6 +29,7 @@ use crate::layout::Layout;
 use crate::machines::{Compared, InUse, Inquiry, Narrowed};
 use crate::moved_keys::MovedKeys;
 use crate::other_routers::OtherRouters;
+use crate::progress_log::progress;
 use crate::refills::Refills;
 use crate::regained::{Bypassed, RouteHistory};
 use crate::shared::Shared;
@@ -221,10 +222,14 @@ impl Driver {
         let Some(cluster) = &self.shared.proxy.cluster else {
             return;
         };
+        let role = self.shared.role.as_ref();
+        let is_founding = *cluster.trouble.lock() != trouble && self.shared.is_founding();
         let mut known = cluster.trouble.lock();
         match (&*known, &trouble) {
+            // A member without a cluster logs that in its own words.
+            (None, Some(_)) if is_founding && role.is_some_and(|role| role.coordinator().is_none()) => {}
             (None, Some(why)) => warn!(why, "this router cannot take part in its cluster"),
-            (Some(_), None) => info!("the coordinator can be reached again"),
+            (Some(_), None) => progress!(is_founding; "the coordinator can be reached again"),
             _ => {}
         }
         *known = trouble;

@@ -40,6 +40,8 @@ impl Membership {
         let reaching = Arc::clone(self);
         host::spawn(async move { paused.pauses.watch(&paused.shared).await });
         host::spawn(async move { reaching.watch_quorum().await });
+        let (appointing, of_voters) = (Arc::clone(self), Arc::clone(role));
+        host::spawn(async move { appointing.keep_voters(&of_voters).await });
         let mut keeper = Keeper {
             membership: self,
             role,
@@ -100,7 +102,11 @@ impl Keeper<'_> {
                 .await;
             self.offer_to_lead(of_disk.as_ref());
             problems.extend(of_disk);
-            log_new(&problems, &self.membership.own().problems);
+            let mut logged = self.membership.own().problems;
+            if !problems.is_empty() && self.membership.shared.is_founding() {
+                logged.push(not_joined(&self.identity.wishes.name, ""));
+            }
+            log_new(&problems, &logged);
             let has_earlier_release = self.membership.has_earlier_release();
             self.membership.presence.send_modify(|own| {
                 own.member.problems = problems;

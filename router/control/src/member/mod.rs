@@ -6,8 +6,8 @@
 //! then:  records, signed answers of the others ─▶ membership ─▶ a request to the control loop, problems
 //! ```
 //!
-//! `identity.rs` and `upgrade.rs` run at the start, then `keeper.rs` for the place, `quorum.rs`, `rotation.rs` and
-//! `succession.rs`. `neighbours.rs` has what a running member asks of the network, and `saved.rs` is `member.json`.
+//! `identity.rs` and `upgrade.rs` run at the start, then `keeper.rs` for the place, `quorum.rs`, `rotation.rs`,
+//! `voters.rs` and `succession.rs`. `neighbours.rs` has what a running member asks of the network, and `saved.rs` is `member.json`.
 //!
 //! **Example: a new machine runs the same line.** Its router asks the machines of `--join` for the coordinator, and
 //! follows it. `keeper.rs` reads the pool, `place::next` finds that the server has never had a place, and the member asks
@@ -28,6 +28,7 @@ mod quorum;
 mod rotation;
 mod succession;
 mod upgrade;
+mod voters;
 
 mod keeper;
 

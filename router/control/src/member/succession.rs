@@ -1,4 +1,4 @@
-//! Moves the coordinator's role without an operator: from a member that stops, and from one that is silent.
+//! Moves the coordinator's role and a vote from a member that stops, and the role from voters that cannot elect anybody.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::membership::Membership;
 use super::neighbours::Surveyor;
 use crate::role::{PromoteError, Role};
 
-/// How long a stopping coordinator looks for a successor. It serves its clients meanwhile.
+/// How long a stopping coordinator looks for a successor, and a stopping voter too. It serves its clients meanwhile.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -52,6 +52,7 @@ impl Membership {
             }
         };
         let _nobody_takes_it = timeout(HAND_OVER_MAX, offer).await;
+        let _no_spare_runs = timeout(HAND_OVER_MAX, self.give_up_vote(role)).await;
     }
 
     /// Publishes how long the coordinator has been silent, and takes the role if the majority's order picks this member.

@@ -8,6 +8,7 @@
 //!                                   ▲
 //!     other routers ◀─▶ network ─▶ rounds ─▶ moves: follow, resume, found, promote, hand over
 //!     servers ◀─▶ ledger ◀─▶ state ─┘          └─▶ file
+//!     other voters ◀─▶ network ─▶ voting ─▶ office: the seat of an elected member
 //! ```
 
 mod known;
@@ -20,6 +21,9 @@ mod state;
 
 mod moves;
 mod store;
+
+mod office;
+mod voting;
 
 mod rounds;
 

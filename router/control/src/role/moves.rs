@@ -4,15 +4,17 @@ use std::io;
 use std::sync::Arc;
 
 use coordination::Origin;
+use coordination::own::Own;
 use coordination::own::table::Table;
 use coordination::store::Store as _;
 use decisions::role::{self, Claim, Heard, Holdings, Newest, Obstacle};
 use futures_util::future::join_all;
 use servers::clock;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::file::Saved;
 use super::state::{Contact, Role, Seat, digest, unix_ms};
+use crate::progress_log::progress;
 
 /// What the file holds, as the guard of the turn has it.
 pub(super) type Written = Option<Saved>;
@@ -49,22 +51,29 @@ impl Role {
     pub(super) async fn follow(&self, claim: Option<Claim>, via: Option<String>) -> Option<Table> {
         let seat = self.seat();
         let before = {
-            let saved = &mut self.state.lock().saved;
+            let mut state = self.state.lock();
+            state.office = None;
+            let saved = &mut state.saved;
             saved.held.take_if(|held| Some(&*held) != claim.as_ref());
             saved.via.clone_from(&via);
             std::mem::replace(&mut saved.claim, claim.clone())
         };
         self.send_to(via.as_deref(), claim.as_ref());
+        self.leave_former_group().await;
         let coordinator = claim.as_ref().map(|claim| &claim.name);
         let term = claim.as_ref().map(|claim| claim.term.number);
         let Seat::Here(own, _) = seat else {
-            if before.is_some_and(|before| before.router == self.setup.router) {
+            if before
+                .as_ref()
+                .is_some_and(|before| before.router == self.setup.router && before.group.is_none())
+            {
                 warn!(
                     coordinator,
                     term, "another router has become the coordinator meanwhile: this router follows it"
                 );
-            } else {
-                info!(
+            } else if via != self.setup.address {
+                progress!(
+                    before.is_some_and(|before| Some(&before.name) == coordinator) && self.is_new();
                     coordinator,
                     address = via,
                     term,
@@ -94,6 +103,11 @@ impl Role {
                 .claim
                 .as_ref()
                 .map(|claim| claim.term.clone());
+        } else if let Some(table) = self.node().and_then(|node| Table::of_parts(&node.records()))
+            && table.revision() > held.snapshot.revision
+        {
+            held.snapshot = table.read(&self.setup.prefix);
+            held.read_in = self.own().report.claim.map(|claim| claim.term);
         }
         held
     }
@@ -104,6 +118,16 @@ impl Role {
             let held = self.own_holdings().await;
             return Ok(Holdings { table: None, ..held });
         };
+        if let Some(office) = self.office() {
+            if let (Some(_), Some(address)) = (successor.group, &successor.address) {
+                return self
+                    .yield_office(&office, address)
+                    .await
+                    .map(|()| Holdings::default());
+            }
+            // A separate router cannot vote, so the group ends.
+            self.dismiss_voters(&office).await?;
+        }
         let mut written = self.turn.lock().await;
         let seat = self.seat();
         let claim = self.own().report.claim;
@@ -215,12 +239,15 @@ impl Role {
     /// this router has the role, and [resumes](Self::resume) it.
     pub(super) async fn take_from(&self, via: &str, written: &mut Written) -> Result<(), String> {
         let me = self.own().report;
-        let claim = me
-            .claim
-            .as_ref()
-            .ok_or("the coordinator is unknown")?
-            .promoted(&me);
+        let former = me.claim.as_ref().ok_or("the coordinator is unknown")?;
+        let claim = Claim {
+            group: former.group.filter(|_| self.setup.member.is_some()),
+            ..former.promoted(&me)
+        };
         let held = self.setup.network.holdings(via, Some(claim.clone())).await?;
+        if claim.group.is_some() {
+            return self.await_office(written).await;
+        }
         let table = held.table.ok_or("the coordinator has sent no records")?;
         self.lead(claim, table, written).await;
         Ok(())
@@ -233,7 +260,7 @@ impl Role {
         self.lead(claim, table, written).await;
     }
 
-    async fn lead(&self, claim: Claim, table: Table, written: &mut Written) {
+    pub(super) async fn lead(&self, claim: Claim, table: Table, written: &mut Written) {
         let seat = self.seat();
         if let Seat::Here(own, _) = seat {
             self.seat.send_replace(Seat::Pending);
@@ -246,6 +273,7 @@ impl Role {
             state.saved.held = Some(claim.clone());
             state.saved.via = None;
             state.held.table = None;
+            state.office = None;
             state.has_news = is_news;
             state.leads_since_unix_ms.get_or_insert_with(unix_ms);
             is_news
@@ -254,10 +282,14 @@ impl Role {
         if is_news && self.table_file.save(table.clone()).await.is_ok() {
             let _ = self.save(written).await;
         }
+        self.leave_former_group().await;
+        self.sit(self.table_file.serve(table), &claim);
+    }
+
+    pub(super) fn sit(&self, own: Own, claim: &Claim) {
         self.state.lock().contact = Contact::Untried;
-        let own = Arc::new(self.table_file.serve(table));
-        self.seat.send_replace(Seat::Here(own, digest(&claim)));
-        info!(term = claim.term.number, "this router is the coordinator");
+        self.seat.send_replace(Seat::Here(Arc::new(own), digest(claim)));
+        progress!(self.is_new(); term = claim.term.number, "this router is the coordinator");
         self.wake.notify_one();
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::http::StatusCode;
+use consensus::Line;
 use coordination::http::{Answer, Question, Servers};
 use coordination::peer::Peer;
 use coordination::store::{Store, StoreError};
@@ -34,6 +35,9 @@ pub trait Network: Send + Sync {
 
     /// Returns the router's records. With a `successor`, the router is the coordinator, and hands over.
     async fn holdings(&self, address: &str, successor: Option<Claim>) -> Result<Holdings, String>;
+
+    /// A line to the node of the member at `address`.
+    fn line(&self, address: &str) -> Box<dyn Line>;
 }
 
 pub struct Http(pub Option<Token>);
@@ -86,5 +90,26 @@ impl Network for Http {
         }
         let refusal = serde_json::from_slice::<admin_api::refusal::Refusal>(&answer.body);
         Err(refusal.map_or_else(|_| answer.text(), |refusal| refusal.error))
+    }
+
+    fn line(&self, address: &str) -> Box<dyn Line> {
+        Box::new(HttpLine(Servers::of_router(address.to_owned(), self.0.clone())))
+    }
+}
+
+struct HttpLine(Servers);
+
+#[async_trait]
+impl Line for HttpLine {
+    async fn send(&self, request: String, timeout: Duration) -> Result<String, String> {
+        let question = Question {
+            patience: timeout,
+            ..Question::new("/coordinator/raft", Some(&request))
+        };
+        let answer = self.0.ask(question).await.map_err(|error| error.to_string())?;
+        match answer.status {
+            StatusCode::OK => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
+            _ => Err(answer.text()),
+        }
     }
 }

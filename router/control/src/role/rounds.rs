@@ -68,6 +68,10 @@ struct Round {
 impl Role {
     /// Keeps the router with its coordinator, for as long as the router runs.
     pub async fn run(self: Arc<Self>) {
+        tokio::join!(biased; self.run_rounds(), self.run_nodes());
+    }
+
+    async fn run_rounds(&self) {
         for number in 0..=usize::MAX {
             let began = clock::now();
             let round = match number {
@@ -76,6 +80,7 @@ impl Role {
             };
             let mut written = self.turn.lock().await;
             self.carry_out(&round.heard, &mut written).await;
+            self.review_node(&round.heard).await;
             self.conclude(&round);
             // The state directory's other files report a full disk.
             let _ = self.save(&mut written).await;
@@ -323,12 +328,18 @@ impl Role {
         let reasons = String::from_iter(failed.iter().take(SAMPLE_MAX).map(|(_, why)| format!("; {why}")));
         state.vacancy = match &own.report.claim {
             None => format!("no router that this one reaches has a cluster{reasons}"),
+            Some(claim) if claim.group.is_some() => {
+                format!(
+                    "this member was the coordinator, and no majority of the voters has elected one since{reasons}"
+                )
+            }
             Some(_) => format!(
                 "this router is in the coordinator's place, and waits for another one that has the records, or for 10 s in which only servers answer{reasons}"
             ),
         };
-        state.is_starting = false;
+        let was_starting = std::mem::take(&mut state.is_starting);
         drop(state);
+        self.node.send_if_modified(|_| was_starting);
         self.seat.send_if_modified(|seat| {
             let is_pending = matches!(seat, Seat::Pending);
             if is_pending {
@@ -359,7 +370,7 @@ impl Role {
         self.take_from(&via, &mut written).await.map_err(PromoteError)
     }
 
-    /// Takes over from the coordinator of `silent` for a majority of members, unless a last round finds it or a successor.
+    /// Takes over from the coordinator of `silent` for members that cannot elect one, unless a last round finds it or a successor.
     pub(crate) async fn replace(&self, silent: &Claim) -> Result<(), PromoteError> {
         let heard = self.ask(Scope::Promotion).await.heard;
         let mut written = self.turn.lock().await;

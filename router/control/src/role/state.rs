@@ -7,12 +7,15 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use admin_api::coordinator as api;
+use consensus::{Node, Office};
 use coordination::Term;
 use coordination::own::TableFile;
 use coordination::records::{PoolRecord, View, fingerprint};
 use coordination::store::{Revision, Store};
 use decisions::Predecessors;
-use decisions::role::{self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing};
+use decisions::role::{
+    self, ADDRESSES_MAX, Claim, Holdings, Order, Own, Post, Presence, Report, Standing, Voting,
+};
 use host::disk::Disk;
 use invalidation::{Bulletin, Ledger};
 use parking_lot::Mutex;
@@ -28,6 +31,8 @@ use super::seal::Seal;
 
 /// How long an item, a hint or a rival counts after it was last seen. All are renewed each second.
 pub(super) const NEWS_LAST: Duration = Duration::from_secs(4);
+/// The members of a healthy founding have all joined within this time.
+const FOUNDING_MS: u64 = 30_000;
 
 pub struct Setup {
     pub cluster: String,
@@ -54,6 +59,22 @@ impl Setup {
             true => "own".to_owned(),
             false => format!("http://{}", self.named.join(",")),
         }
+    }
+
+    /// `None` unless the router is a member.
+    pub(super) fn for_node(&self) -> Option<consensus::Setup> {
+        let presence = self.member.clone()?;
+        let address = self.address.clone()?;
+        let network = Arc::clone(&self.network);
+        Some(consensus::Setup {
+            disk: self.disk.clone(),
+            directory: self.directory.clone()?,
+            dial: Box::new(move |address| network.line(address)),
+            describe: Box::new(move || consensus::Voter {
+                name: presence.borrow().voter_name().to_owned(),
+                address: address.clone(),
+            }),
+        })
     }
 }
 
@@ -116,10 +137,14 @@ pub(super) struct State {
     pub leads_since_unix_ms: Option<u64>,
     /// The term in which this process has taken the role without a witness.
     pub presumed: Option<Term>,
+    /// Set while this member has the seat by an election.
+    pub office: Option<Arc<Office>>,
 }
 
 pub struct Role {
     pub(super) setup: Setup,
+    /// Whether this is a member that had no cluster at its start.
+    is_newcomer: bool,
     pub(super) seal: Seal,
     pub(super) table_file: TableFile,
     pub(super) state: Mutex<State>,
@@ -127,6 +152,11 @@ pub struct Role {
     /// Locked while the role moves. It has what the file holds.
     pub(super) turn: tokio::sync::Mutex<Option<Saved>>,
     pub(super) wake: Notify,
+    /// This member's node in the group of its claim.
+    pub(super) node: watch::Sender<Option<Arc<Node>>>,
+    /// Locked while this member gets a node, and while it changes the voters. Lock `turn` after them.
+    pub(super) enlisting: tokio::sync::Mutex<()>,
+    pub(super) appointing: tokio::sync::Mutex<()>,
     /// The highest revision that a follower has read in full.
     pub(super) read_by_follower: watch::Sender<Revision>,
 }
@@ -187,6 +217,7 @@ impl Role {
             held.table = Some(table);
         }
         let role = Self {
+            is_newcomer: setup.member.is_some() && !setup.named.is_empty() && saved.claim.is_none(),
             seal: Seal(setup.token.clone()),
             table_file,
             state: Mutex::new(State {
@@ -211,10 +242,14 @@ impl Role {
                 router_in_touch_at: None,
                 leads_since_unix_ms: None,
                 presumed: None,
+                office: None,
             }),
             seat: watch::Sender::new(Seat::Pending),
             turn: tokio::sync::Mutex::new(written),
             wake: Notify::new(),
+            enlisting: tokio::sync::Mutex::default(),
+            appointing: tokio::sync::Mutex::default(),
+            node: watch::Sender::new(setup.for_node().and_then(Node::open).map(Arc::new)),
             read_by_follower: watch::Sender::new(0),
             setup,
         };
@@ -230,6 +265,10 @@ impl Role {
 
     pub(super) fn seat(&self) -> Seat {
         self.seat.borrow().clone()
+    }
+
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.node.borrow().clone()
     }
 
     /// Sends the requests for the coordinator to another router from now on.
@@ -265,6 +304,14 @@ impl Role {
             servers: state.servers.clone(),
             routers: state.saved.routers.all(),
             presence: setup.member.as_ref().map(|own| own.borrow().clone()),
+            voting: self.node().filter(|_| !state.is_starting).map(|node| {
+                let (index, voters) = node.voters();
+                Voting {
+                    node: node.id(),
+                    index,
+                    voters: voters.into_values().collect(),
+                }
+            }),
         }
     }
 
@@ -326,12 +373,16 @@ impl Role {
                 self.wake.notify_one();
             }
         }
+        let is_coordinator = report.is_coordinator();
         api::Role {
             signed: self.seal.close(&report).unwrap_or_default(),
             coordinator: report.claim.as_ref().map(described),
-            is_coordinator: report.is_coordinator(),
+            is_coordinator,
             reaches_coordinator: report.is_in_touch(),
             routers: report.routers.into_iter().collect(),
+            voters: (report.voting.filter(|_| is_coordinator))
+                .map(|own| own.voters.into_iter().collect())
+                .unwrap_or_default(),
             router: report.router,
             name: report.name,
             address: report.address,
@@ -368,6 +419,12 @@ impl Role {
     /// Whether this process has begun `line` without a witness, and no router has followed it.
     pub(crate) fn has_presumed_alone(&self, line: &Term) -> bool {
         self.state.lock().presumed.as_ref() == Some(line) && *self.read_by_follower.borrow() == 0
+    }
+
+    /// Whether this member has yet to find its first cluster, or that was founded a moment ago.
+    pub(crate) fn is_new(&self) -> bool {
+        let is_young = |claim: &Claim| unix_ms().abs_diff(claim.term.origin.unix_ms) < FOUNDING_MS;
+        self.is_newcomer && self.state.lock().saved.claim.as_ref().is_none_or(is_young)
     }
 
     /// Whether the router is still looking for its coordinator for the first time.

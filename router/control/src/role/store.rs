@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coordination::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped};
 use servers::clock;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::state::{Contact, Role, Seat};
 
@@ -74,6 +74,11 @@ impl Role {
     {
         let mut seats = self.seat.subscribe();
         let _ = timeout(START_MAX, seats.wait_for(|seat| !matches!(seat, Seat::Pending))).await;
+        if let Some(left_at) = self.heard_at().filter(|_| self.group().is_some()) {
+            // A member that has just left its office is about to learn of its successor.
+            let is_taken = seats.wait_for(|seat| !matches!(seat, Seat::Vacant));
+            let _ = timeout_at((left_at + MOVE_MAX).into(), is_taken).await;
+        }
         let seat = seats.borrow_and_update().clone();
         let (store, is_remote): (Arc<dyn Store>, _) = match seat {
             Seat::Here(own, _) => (own, false),
@@ -89,6 +94,8 @@ impl Role {
             outcome = request(store) => outcome,
         };
         let may_be_moving = match &outcome {
+            // The office has ended, and the seat follows.
+            Err(StoreError::Unreachable(_)) if !is_remote => true,
             _ if !is_remote => return Some(outcome),
             Ok(_) | Err(StoreError::SessionEnded) => {
                 self.note_contact(Contact::Works);
@@ -129,10 +136,21 @@ impl Role {
             tokio::select! {
                 biased;
                 _ = seats.changed() => {}
-                outcome = request(own) => return outcome,
+                outcome = request(own) => match outcome {
+                    // The office has ended, so the follower should look for the next one.
+                    Err(StoreError::Unreachable(why)) => return Err(StoreError::Refused(why)),
+                    outcome => return outcome,
+                },
             }
         }
         Err(StoreError::Refused(match self.coordinator() {
+            Some(known)
+                if known.router == self.setup.router
+                    && matches!(self.seat(), Seat::Vacant)
+                    && self.group().is_some() =>
+            {
+                "no majority of the voters follows it".to_owned()
+            }
             Some(known) if known.router == self.setup.router => "the term has changed".to_owned(),
             Some(known) => format!("{} is not the coordinator, {} is", self.setup.name, known.name),
             None => format!("{} is not the coordinator, and knows none", self.setup.name),

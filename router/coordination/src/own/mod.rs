@@ -1,7 +1,8 @@
-//! The router's built-in coordination store. It is kept in memory, and also in a file if it must survive a
+//! The router's built-in coordination store. It is kept in memory, and also in a file or by voters if it must survive a
 //! restart. A change is visible only when it is saved. Reads and renewals of sessions do not wait for that.
 
 mod file;
+pub mod proposal;
 pub mod served;
 pub mod table;
 
@@ -20,13 +21,23 @@ use tokio::time::{sleep, timeout};
 
 use super::store::{Revision, SessionId, Snapshot, Store, StoreError, Swap, Swapped, WATCH_MAX};
 use file::File;
+use proposal::{Proposal, Voters};
 use table::Table;
 
 #[derive(Debug)]
 pub struct Own {
     saved: Arc<Saved>,
     /// It is locked for a whole change, so that each change begins with the result of the last one.
-    file: Arc<tokio::sync::Mutex<Option<File>>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+    keeper: Keeper,
+}
+
+/// What saves the changes.
+#[derive(Debug)]
+enum Keeper {
+    Memory,
+    File(File),
+    Voters(Voters),
 }
 
 #[derive(Debug)]
@@ -51,17 +62,32 @@ impl Own {
     pub fn open(saved_in: Option<(&Disk, &Path)>) -> Self {
         let file = saved_in.map(|(disk, directory)| File::in_directory(disk, directory));
         let saved = file.as_ref().and_then(File::read);
-        Self::with(saved.unwrap_or_else(Table::after_all_earlier), file)
+        let table = saved.unwrap_or_else(Table::after_all_earlier);
+        Self::with(table, file.map_or(Keeper::Memory, Keeper::File))
     }
 
-    fn with(table: Table, file: Option<File>) -> Self {
+    /// The store of a leader, which begins with the committed `table`.
+    pub fn of_leader(table: Table, voters: Voters) -> Self {
+        Self::with(table, Keeper::Voters(voters))
+    }
+
+    fn with(table: Table, keeper: Keeper) -> Self {
         Self {
             saved: Arc::new(Saved {
                 revision: watch::Sender::new(table.revision()),
                 table: Mutex::new(table),
                 is_closed: AtomicBool::new(false),
             }),
-            file: Arc::new(tokio::sync::Mutex::new(file)),
+            turn: Arc::default(),
+            keeper,
+        }
+    }
+
+    /// A leader that was paused or cut off must neither show outdated records, nor renew a session.
+    fn expect_current(&self) -> Result<(), StoreError> {
+        match &self.keeper {
+            Keeper::Voters(voters) if !(voters.is_current)() => Err(proposal::no_majority()),
+            _ => Ok(()),
         }
     }
 
@@ -70,6 +96,7 @@ impl Own {
         &self,
         work: impl FnOnce(&mut Table) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        self.expect_current()?;
         {
             let mut table = self.saved.table.lock();
             if table.is_current(clock::now()) {
@@ -84,7 +111,8 @@ impl Own {
         &self,
         work: impl FnOnce(&mut Table) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let locked = Arc::clone(&self.file).lock_owned().await;
+        let locked = Arc::clone(&self.turn).lock_owned().await;
+        self.expect_current()?;
         if self.saved.is_closed.load(Ordering::Relaxed) {
             return Err(StoreError::Refused(
                 "this router is no longer the coordinator".to_owned(),
@@ -97,8 +125,13 @@ impl Own {
         let before = changed.revision();
         changed.expire(now);
         let answer = work(&mut changed)?;
-        let file = match locked.clone() {
-            Some(file) if changed.revision() != before => file,
+        let is_news = changed.revision() != before;
+        let file = match &self.keeper {
+            Keeper::File(file) if is_news => file.clone(),
+            Keeper::Voters(voters) if is_news => {
+                let proposed = Proposal::make(voters, changed, Arc::clone(&self.saved), locked);
+                return proposed.await.map(|()| answer);
+            }
             _ => {
                 self.saved.replace(changed);
                 return Ok(answer);
@@ -119,7 +152,7 @@ impl Own {
 
     /// Waits for the change in progress, refuses all further ones, and returns the final table.
     pub async fn close(&self) -> Table {
-        let _locked = self.file.lock().await;
+        let _locked = self.turn.lock().await;
         self.saved.is_closed.store(true, Ordering::Relaxed);
         self.saved.table.lock().clone()
     }
@@ -200,6 +233,6 @@ impl TableFile {
 
     /// A store that begins with `table`, and saves each change here.
     pub fn serve(&self, table: Table) -> Own {
-        Own::with(table, self.0.clone())
+        Own::with(table, self.0.clone().map_or(Keeper::Memory, Keeper::File))
     }
 }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::{Record, Revision, SessionId, Snapshot, StoreError, Swap, Swapped};
 
+/// The name of the [part](Table::to_parts) with all but the records, and what stands before the key of a record.
+const REST: &str = "table";
+const RECORD: &str = "record ";
 /// Maximum TTL of a session.
 const TTL_MAX: Duration = Duration::from_secs(600);
 
@@ -40,6 +43,30 @@ impl Table {
     /// An empty table whose revision exceeds those of all earlier tables, so that routers do not confuse them.
     pub(crate) fn after_all_earlier() -> Self {
         Self::new(u64::try_from(servers::clock::unix().as_micros()).unwrap_or_default())
+    }
+
+    /// The table as JSON texts, of which a change touches few.
+    pub fn to_parts(&self) -> BTreeMap<String, String> {
+        fn json(part: &impl Serialize) -> String {
+            serde_json::to_string(part).expect("a table has nothing that JSON has not")
+        }
+        let rest = Self {
+            sessions: self.sessions.clone(),
+            ..Self::new(self.revision)
+        };
+        let records = (self.records.iter()).map(|(key, entry)| (format!("{RECORD}{key}"), json(entry)));
+        records.chain([(REST.to_owned(), json(&rest))]).collect()
+    }
+
+    /// `None` unless [`Self::to_parts`] has made them.
+    pub fn of_parts(parts: &BTreeMap<String, String>) -> Option<Self> {
+        let mut table: Self = serde_json::from_str(parts.get(REST)?).ok()?;
+        for (name, entry) in parts {
+            if let Some(key) = name.strip_prefix(RECORD) {
+                (table.records).insert(key.to_owned(), serde_json::from_str(entry).ok()?);
+            }
+        }
+        Some(table)
     }
 
     /// The TTL of each session.

@@ -1,5 +1,5 @@
 //! Decides what a member of `hearth serve` does: which address it takes, whether it may found a cluster, and how its
-//! server gets its place in the pool, whether it may serve, and when it replaces the coordinator.
+//! server gets its place in the pool, whether it may serve, who votes, and when it replaces the coordinator.
 //! `router/control/src/member` collects the facts, and carries the decisions out.
 
 mod address;
@@ -10,6 +10,7 @@ mod quorum;
 mod rotation;
 mod takeover;
 mod upgrade;
+mod voters;
 
 pub use address::{Choice, Entry, Interfaces, choose};
 pub use place::{Facts, Listed, Place, Step, next};
@@ -18,3 +19,4 @@ pub use rotation::{Rotation, rotation};
 pub use survey::{Answer, Asked, Peer, Refusal, Survey, is_unproven, port_closed};
 pub use takeover::{Outlook, outlook};
 pub use upgrade::{Found, Upgrade, upgrade};
+pub use voters::{Candidate, Fitness, choose_voters};

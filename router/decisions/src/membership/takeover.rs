@@ -1,7 +1,7 @@
-//! Decides whether a member replaces a silent coordinator.
+//! Decides whether a member takes over because the voters cannot elect a coordinator, as when most of them were
+//! reinstalled or restored from backups.
 //!
-//! This only automates `hearth promote`, and is no consensus: two takeovers that do not know of each other end like two
-//! promotions, with the higher term.
+//! This automates `hearth promote`. It needs answers from a majority of the voters' machines, so no leader runs elsewhere.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use placement::transition::ResizeRecord;
 
 use crate::role::{Presence, Report};
 
-/// A restart of the coordinator's service, and most of its pauses, end within this time.
+/// Voters that have their logs and reach each other have held several elections within this time.
 pub(crate) const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
 
 /// What a member without its coordinator concludes from the answers of the others.
@@ -54,13 +54,25 @@ pub fn outlook(me: &Report, others: &[&Report], ring: &ResizeRecord) -> Outlook 
     let all_lack_it = kin()
         .chain([me])
         .all(|report| report.claim == me.claim && !report.is_in_touch() && report.presence.is_some());
+    let nodes = kin().chain([me]).filter_map(|report| report.voting.as_ref());
+    // A group that its founder has yet to fill is no different from a coordinator with a file.
+    let nodes = nodes.filter(|voting| voting.voters.len() > 1);
+    let are_most_voters = nodes.max_by_key(|voting| voting.index).is_none_or(|newest| {
+        let runs = |name: &&String| presences().chain([own]).any(|one| one.voter_name() == *name);
+        2 * newest.voters.iter().filter(runs).count() > newest.voters.len()
+    });
     let rank = |presence: &Presence| (presence.member.name.clone(), presence.member.admin.clone());
     let is_first = own.may_lead
         && presences().all(|other| !(other.may_lead && other.has_majority) || rank(own) <= rank(other));
     let has_waited = |presence: &Presence| Duration::from_millis(presence.unheard_ms) >= TAKEOVER_AFTER;
     Outlook {
         has_majority: are_most(&|_| true),
-        takes_over: all_lack_it && is_first && has_waited(own) && are_most(&has_waited) && me.has_records,
+        takes_over: all_lack_it
+            && is_first
+            && has_waited(own)
+            && are_most(&has_waited)
+            && are_most_voters
+            && me.has_records,
     }
 }
 
@@ -73,9 +85,10 @@ mod tests {
 
     use super::*;
     use crate::role::tests::report;
-    use crate::role::{Standing, founding};
+    use crate::role::{Standing, Voting, founding};
 
-    /// The report of the member `NAME`, with modifiers after `+`. By default, the coordinator `a` has long been silent.
+    /// The report of the member `NAME`, with modifiers after `+`, and the voters that it knows after `@`. By default,
+    /// the coordinator `a` has long been silent.
     fn member(text: &str) -> Report {
         let name = &text[..1];
         let has = |word| text.contains(word);
@@ -92,6 +105,7 @@ mod tests {
             member: Member {
                 name: name.to_owned(),
                 server: Some(member::Server {
+                    name: name.to_owned(),
                     address: name.to_owned(),
                     ..Default::default()
                 }),
@@ -109,6 +123,11 @@ mod tests {
         };
         Report {
             presence: if has("+separate") { None } else { Some(presence) },
+            voting: text.split_once('@').map(|(_, voters)| Voting {
+                node: 1,
+                index: voters.len() as u64,
+                voters: voters.chars().map(String::from).collect(),
+            }),
             ..report(name, claim, standing)
         }
     }
@@ -131,6 +150,11 @@ mod tests {
             ("abcd", "b", "c", false),
             ("abcde", "b+paused", "c d e", false),
             ("abcde", "c", "b+lonely d e", true),
+            ("abc", "b@abc", "c", true),
+            ("abc", "b@a", "c", true),
+            ("abcdefg", "d@abcde", "e f g", false),
+            ("abcdefg", "d@def", "e@abcde f g", false),
+            ("abcdefg", "d@abd", "e@abdef f g", true),
         ] {
             let servers = pool.chars().map(|letter| Server {
                 name: letter.into(),

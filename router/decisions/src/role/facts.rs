@@ -22,6 +22,26 @@ pub struct Claim {
     /// that was running then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub presumed_unix_ms: Option<u64>,
+    /// The voters that have elected the coordinator, and will elect the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<Group>,
+}
+
+/// The Raft group of a cluster with three or more members. A promotion by force ends it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Group {
+    pub id: u64,
+    /// The number of the term in which it was founded. Raft's terms count on from there.
+    pub founded_in: u64,
+}
+
+/// A member's node in the group of its claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voting {
+    pub node: u64,
+    /// The place in the log of the newest voters that it knows, and their names.
+    pub index: u64,
+    pub voters: BTreeSet<String>,
 }
 
 impl Claim {
@@ -38,6 +58,15 @@ impl Claim {
             promoted: router.router.clone(),
             resumed: 0,
         })
+    }
+
+    /// The claim of `router` after it has won Raft's `term` in `group`.
+    #[must_use]
+    pub fn elected(&self, router: &Report, group: Group, term: u64) -> Self {
+        let mut claim = self.promoted(router);
+        claim.term.number = group.founded_in.saturating_add(term);
+        claim.group = Some(group);
+        claim
     }
 
     /// The claim of `router` when it returns to the role. It stays the same if the followers need not notice anything.
@@ -86,6 +115,9 @@ pub struct Report {
     /// Set if the router is a part of `hearth serve`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub presence: Option<Presence>,
+    /// Set while it runs a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voting: Option<Voting>,
 }
 
 /// What a member says of itself.
@@ -106,6 +138,13 @@ pub struct Presence {
     pub security: Option<Security>,
     /// The id of the key that its token file gives.
     pub key: Option<String>,
+}
+
+impl Presence {
+    /// The name under which the member votes: that of its place in the pool, which outlasts a new host name.
+    pub fn voter_name(&self) -> &str {
+        (self.member.server.as_ref()).map_or(&self.member.name, |server| &server.name)
+    }
 }
 
 /// What a member's server demands of routers, and its router offers. All members need the same.
@@ -139,6 +178,7 @@ impl Report {
             name: self.name.clone(),
             address: self.address.clone(),
             presumed_unix_ms: None,
+            group: None,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Decides which router is the coordinator, if no etcd or Kubernetes is.
 //!
-//! There is no election. Only an operator raises the term, and every router follows the highest term that it learns from
-//! the other routers or from an item on the servers. A start option, a disk image or an empty disk therefore makes no
+//! An operator raises the term, or an election among three or more members. Every router follows the highest term that it
+//! learns from the other routers or from an item on the servers. A start option, a disk image or an empty disk therefore makes no
 //! second coordinator, as long as the router reaches one router or server of its cluster.
 //!
 //! ```text
@@ -25,7 +25,8 @@ mod step;
 pub(crate) mod tests;
 
 pub use facts::{
-    ADDRESSES_MAX, Answer, Claim, Heard, Order, Own, Post, Presence, Report, Security, Standing,
+    ADDRESSES_MAX, Answer, Claim, Group, Heard, Order, Own, Post, Presence, Report, Security, Standing,
+    Voting,
 };
 pub use newest::{Holdings, Newest};
 pub use promotion::{Obstacle, Promotion, hand_over_obstacle, promotion};

@@ -64,7 +64,7 @@ pub fn step(own: &Own, heard: &Heard) -> Option<Step> {
     let is_mine = claim.router == me.router;
     let runs_elsewhere =
         !is_mine && (heard.in_touch_with(&claim).next().is_some() || is_known && me.is_in_touch());
-    if own.may_inherit(&claim) && !runs_elsewhere {
+    if own.may_inherit(&claim) && !runs_elsewhere && claim.group.is_none() {
         if !heard.is_complete {
             return None;
         }

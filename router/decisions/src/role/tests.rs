@@ -29,6 +29,7 @@ fn claim(founded: u64, number: u64, router: &str) -> Claim {
 pub(crate) fn report(router: &str, claim: Option<Claim>, standing: Standing) -> Report {
     Report {
         presence: None,
+        voting: None,
         cluster: "c".to_owned(),
         router: router.to_owned(),
         name: router.to_owned(),
