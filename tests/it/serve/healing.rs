@@ -31,7 +31,9 @@ pub(super) fn await_voters(site: &Site, expected: &str) {
 #[test]
 fn a_majority_replaces_a_dead_coordinator_and_its_machine_is_one_problem() {
     let mut site = Site::warm(&[2, 3, 4]);
-    await_voters(&site, "web2 web3 web4");
+    site.hearth(2, "wait --safe");
+    let voters = [2, 3, 4].map(|at| role(&site, at)["voters"].as_array().map_or(0, Vec::len));
+    assert_eq!(voters.into_iter().max(), Some(3));
     site.hearth(2, "promote --yes");
     site.crash(2);
     site.has_keys("1");

@@ -230,6 +230,33 @@ fn a_voter_with_a_full_disk_leaves_the_role_to_another() {
 }
 
 #[test]
+fn slow_disks_on_all_machines_cost_no_session() {
+    // No election succeeds with the slower ones.
+    for (seed, sync) in [(12, SECOND / 4), (13, 3 * SECOND)] {
+        run(seed, 3, async move |site| {
+            let all = site.by_rank();
+            site.store_sessions().await;
+            let set = |state| {
+                all.iter()
+                    .for_each(|member| site.machine(*member).set_disk_state(state))
+            };
+            set(DiskState::Slow(sync));
+            let is_acknowledged = site.writes(all[0], "a").await;
+            for _ in 0..8 {
+                sleep(5 * SECOND).await;
+                site.expect_sessions(sync).await;
+            }
+            set(DiskState::Fine);
+            site.await_sync().await;
+            site.expect_sessions(sync).await;
+            if sync < SECOND {
+                assert!(is_acknowledged && site.leads(all[0]));
+            }
+        });
+    }
+}
+
+#[test]
 fn a_promotion_moves_the_role_to_any_member_and_by_force_to_a_sole_survivor() {
     run(10, 4, async |site| {
         let all = site.by_rank();

@@ -82,7 +82,7 @@ impl Site {
         }
     }
 
-    async fn store_sessions(&self) {
+    pub(super) async fn store_sessions(&self) {
         let store = async || {
             let mut client = Client::new(&self.world, self.addresses()[0]);
             for key in keys("session", SESSIONS) {
@@ -95,7 +95,7 @@ impl Site {
         eventually(&self.world, Broken::NoRecovery, NOTICE_MAX, store).await;
     }
 
-    async fn expect_sessions(&self, event: &MemberEvent) {
+    pub(super) async fn expect_sessions(&self, event: impl std::fmt::Debug) {
         for (address, name) in self.present() {
             let finds_all = async || {
                 let found = Client::new(&self.world, address)

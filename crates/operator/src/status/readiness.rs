@@ -130,7 +130,18 @@ pub(crate) fn safe_to_stop(cluster: &Overview) -> Readiness {
             }
         }
     }
+    if reasons.is_empty() && lacks_voters(cluster) {
+        reasons.push("The coordinator does not have all its voters yet.".to_owned());
+    }
     Readiness::after(reasons)
+}
+
+/// Without them, the others could not elect a successor at once.
+fn lacks_voters(cluster: &Overview) -> bool {
+    let mut roles = cluster
+        .reports()
+        .filter_map(|(_, report)| report.change.cluster.as_ref());
+    roles.any(|role| role.more.get("lacks_voters").is_some_and(|lacks| *lacks == true))
 }
 
 /// Whether a member can restart with its items. A cluster that is too small for [`safe_to_stop`] must be upgraded too, so
@@ -428,6 +439,12 @@ mod tests {
         );
         let unjoined = json!({"problems": [{"code": "not_joined", "what": "web2 joins"}]});
         check(2, &[(MEMBERS[1], unjoined)], ["wait joins", "wait joins"]);
+    }
+
+    #[test]
+    fn no_machine_may_stop_until_the_coordinator_has_its_voters() {
+        let edit = (CHANGE, json!({"cluster": {"lacks_voters": true}}));
+        check(3, &[edit], ["ready", "wait voters"]);
     }
 
     #[test]

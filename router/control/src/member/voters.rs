@@ -15,6 +15,7 @@ use super::identity::POOL;
 use super::membership::Membership;
 use crate::progress_log::progress;
 use crate::role::Role;
+use crate::shared::Shared;
 
 const USUAL: Duration = Duration::from_secs(1);
 /// The pause between the steps of a change, and between two looks of a stopping voter.
@@ -27,10 +28,10 @@ fn candidate(name: &str, fitness: Fitness) -> Candidate {
     Candidate { name, fitness }
 }
 
-impl Membership {
+impl Shared {
     /// The zone of each server that the pool has, or is about to have.
     fn zones(&self) -> Option<BTreeMap<String, String>> {
-        let view = Arc::clone(&self.shared.proxy.cluster.as_ref()?.view.lock());
+        let view = Arc::clone(&self.proxy.cluster.as_ref()?.view.lock());
         let record = &view.rings.get(POOL)?.record;
         let zone = |name: &String| record.spread.zones.get(name).unwrap_or(name).clone();
         Some(
@@ -42,6 +43,25 @@ impl Membership {
         )
     }
 
+    /// Whether this member is the coordinator, and fewer voters answer it than its pool should have.
+    pub fn lacks_voters(&self) -> bool {
+        let role = self.role.as_ref().filter(|role| {
+            let me = role.report();
+            me.is_coordinator() && me.presence.is_some()
+        });
+        let (Some(role), Some(pool)) = (role, self.zones()) else {
+            return false;
+        };
+        let all = Vec::from_iter(pool.keys().map(|name| candidate(name, Fitness::Spare)));
+        let fit = role.office().map_or(1, |office| match office.voters() {
+            (sitting, true) => sitting.iter().filter(|one| one.health != Health::Gone).count(),
+            (_, false) => 0,
+        });
+        fit < choose_voters(&pool, &all).len()
+    }
+}
+
+impl Membership {
     pub(super) async fn keep_voters(&self, role: &Role) -> Infallible {
         let mut attempts = 0;
         loop {
@@ -66,6 +86,7 @@ impl Membership {
     async fn review_voters(&self, role: &Role) -> Option<()> {
         let me = role.report();
         let pool = self
+            .shared
             .zones()
             .filter(|_| me.is_coordinator() && !self.is_stopping.load(Ordering::Relaxed))?;
         let office = role.office();
@@ -126,7 +147,8 @@ impl Membership {
         let has_spare = || {
             let (_, voters) = node.voters();
             let is_spare = |name: &String| voters.values().all(|voter| voter != name);
-            voters.contains_key(&node.id()) && self.zones().is_some_and(|pool| pool.keys().any(is_spare))
+            voters.contains_key(&node.id())
+                && self.shared.zones().is_some_and(|pool| pool.keys().any(is_spare))
         };
         while has_spare() {
             sleep(BUSY).await;
