@@ -85,7 +85,7 @@ impl Client {
         let is_intact = peers.check_own_saves(sender.your_saves);
         let outcome = expected(outcome).filter(|_| is_intact);
         peers.note(self.to, &voter, |heard| {
-            heard.voter.name = sender.voter.name;
+            heard.name = Some(sender.voter.name);
             heard.is_gone = sender.is_stopping;
             heard.answered_at = outcome.is_some().then(clock::now).or(heard.answered_at);
         });

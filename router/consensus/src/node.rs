@@ -114,7 +114,7 @@ impl Node {
         let voters = self.peers.log.lock().newest_voters();
         let ids = voters.get_joint_config().last().cloned().unwrap_or_default();
         let nodes = voters.nodes().filter(|(id, _)| ids.contains(id));
-        let names = nodes.map(|(id, logged)| (*id, self.peers.voter(*id, logged).name));
+        let names = nodes.map(|(id, logged)| (*id, logged.name.clone()));
         (voters.log_id().map_or(0, |log_id| log_id.index), names.collect())
     }
 

@@ -135,7 +135,7 @@ impl Office {
         Err("no majority of the voters has saved the change".to_owned())
     }
 
-    /// The voters, and whether no change of them is unfinished.
+    /// The voters, and whether the log has exactly them, under their present names.
     pub fn voters(&self) -> (Vec<Sitting>, bool) {
         let voters = self.peers.log.lock().newest_voters();
         let ids = BTreeSet::from_iter(voters.voter_ids());
@@ -158,8 +158,10 @@ impl Office {
                     health,
                 }
             });
-        let is_settled = voters.get_joint_config().len() == 1 && voters.nodes().count() == ids.len();
-        (sitting.collect(), is_settled)
+        let sitting = Vec::from_iter(sitting);
+        let logged = voters.nodes().map(|(_, logged)| &logged.name);
+        let has_all_names = logged.eq(sitting.iter().map(|one| &one.voter.name));
+        (sitting, voters.get_joint_config().len() == 1 && has_all_names)
     }
 
     /// Waits until a voter has stopped or lost its log.

@@ -16,8 +16,10 @@ const HEARD_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Heard {
-    /// It is newer than what the log says, if the member has moved.
-    pub voter: Voter,
+    /// These are newer than what the log says, if the member has moved. Only replies give the name, because a clone
+    /// sends its first requests under that of its original.
+    pub address: String,
+    pub name: Option<String>,
     pub answered_at: Option<Instant>,
     /// Whether the member is stopping, or another one answers at its address.
     pub is_gone: bool,
@@ -72,7 +74,8 @@ impl Peers {
             all.retain(|id, _| voters.get_node(id).is_some());
         }
         let heard = all.entry(id).or_insert_with(|| Heard {
-            voter: voter.clone(),
+            address: voter.address.clone(),
+            name: None,
             answered_at: None,
             is_gone: false,
         });
@@ -84,7 +87,7 @@ impl Peers {
     }
 
     pub(crate) fn note_place(&self, id: NodeId, voter: &Voter) {
-        self.note(id, voter, |heard| heard.voter.clone_from(voter));
+        self.note(id, voter, |heard| heard.address.clone_from(&voter.address));
     }
 
     /// The member that runs the node `id`, which the log gives as `logged`.
@@ -92,7 +95,12 @@ impl Peers {
         if id == self.id {
             return (self.describe)();
         }
-        let heard = self.heard.lock();
-        heard.get(&id).map_or(logged, |heard| &heard.voter).clone()
+        match self.heard.lock().get(&id) {
+            Some(heard) => Voter {
+                name: heard.name.as_ref().unwrap_or(&logged.name).clone(),
+                address: heard.address.clone(),
+            },
+            None => logged.clone(),
+        }
     }
 }

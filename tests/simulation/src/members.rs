@@ -58,6 +58,12 @@ fn members_keep_the_promises_and_need_no_command() {
 
 #[test]
 #[ignore = "slow without optimisation"]
+fn a_clone_of_a_retired_voter_votes_under_its_own_name() {
+    check_seeds(17_995_283_810_000_337..17_995_283_810_000_338);
+}
+
+#[test]
+#[ignore = "slow without optimisation"]
 fn thirty_more_seeds_of_members_keep_the_promises() {
     check_seeds(seeds_or(3..33));
 }
