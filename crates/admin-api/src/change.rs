@@ -169,12 +169,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The steps to take if the coordinator is another router, and does not answer.
+    /// The steps to take if the coordinator is elected or is another router, and does not answer.
     #[must_use]
     pub fn way_without_coordinating_router(&self) -> Option<String> {
         let is_away = self.trouble_code == Some(Trouble::Coordinator);
         if !is_away {
             return None;
+        }
+        if self.more.get("has_voters").is_some_and(|has| *has == true) {
+            let way = "Wait for the members to elect a coordinator, which takes up to 15 s if most of them run. Otherwise \
+                       start the others, or repair the network. If they are gone for good, run `hearth promote` at a running one.";
+            return Some(way.to_owned());
         }
         let address = self.coordinating_router.as_ref()?;
         Some(format!(

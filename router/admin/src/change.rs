@@ -200,7 +200,8 @@ pub(super) fn describe_cluster(shared: &Shared) -> Option<api::Cluster> {
         cluster.coordinating_router = role.coordinating_router();
         cluster.coordinator = role.coordinator();
         cluster.rival = role.rival();
-        cluster.more.extend(more! {"lacks_voters": shared.lacks_voters()});
+        let voters = more! {"has_voters": role.group().is_some(), "lacks_voters": shared.lacks_voters()};
+        cluster.more.extend(voters);
     }
     cluster.rival = cluster.rival.or_else(|| shared.proxy.server_lists.rival());
     cluster.twin.clone_from(&shared.twin.lock());

@@ -55,7 +55,6 @@ mod client;
 
 mod commands;
 mod editors;
-mod elections;
 mod idle_sessions;
 mod load;
 mod users;
@@ -72,6 +71,7 @@ mod after_stalls;
 mod busy;
 mod costs;
 mod dropped;
+mod elections;
 mod given_up;
 mod holds;
 mod member_story;

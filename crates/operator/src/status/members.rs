@@ -156,7 +156,7 @@ fn cure_of_machine(cluster: &Overview, server: &Server) -> String {
             "wait until the others have elected a coordinator, which takes a few seconds, or run `hearth promote` on one. Then run"
         }
         false if !lacks_coordinator(cluster) => "run",
-        _ => "run `hearth promote` on another machine, and then",
+        _ => "run `hearth promote` on a running machine, and then",
     };
     // The removal of one machine would wait for the others that are down.
     let others = down(cluster).filter(|other| other.name != server.name);
@@ -288,6 +288,20 @@ mod tests {
     }
 
     #[test]
+    fn during_an_election_no_running_member_is_to_be_started() {
+        let mut cluster = cluster(3);
+        for place in 0..3 {
+            cluster["routers"][place]["report"]["change"]["cluster"] = json!({
+                "trouble": "timed out", "trouble_code": "coordinator", "has_voters": true,
+                "coordinating_router": "10.0.0.1:9311", "coordinator": {"address": "10.0.0.1:9311"},
+            });
+        }
+        let found = problems(&from_value(cluster).unwrap());
+        let advises = |words| found.iter().any(|problem| problem.cure.contains(words));
+        assert!(advises("to elect") && !advises("Start it again"), "{found:?}");
+    }
+
+    #[test]
     fn no_takeover_is_promised_while_a_member_runs_an_earlier_release() {
         for has_earlier_release in [false, true] {
             let mut cluster = cluster(3);
@@ -409,7 +423,7 @@ mod tests {
                     coordinates("/routers/2/report/change/cluster"),
                 ],
                 1,
-                "or run `hearth promote` there. Then run `hearth remove web2`",
+                "or run `hearth promote` on one. Then run `hearth remove web2`",
             ),
             (3, vec![(MEMBER, json!({"copies": 3}))], 1, "web1 has --copies 3"),
             (

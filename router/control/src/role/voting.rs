@@ -10,7 +10,8 @@ use tracing::warn;
 use super::state::Role;
 
 impl Role {
-    pub(super) fn group(&self) -> Option<Group> {
+    /// The voters that elect this member's coordinator, if it is elected.
+    pub fn group(&self) -> Option<Group> {
         self.state.lock().saved.claim.as_ref()?.group
     }
 
