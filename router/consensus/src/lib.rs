@@ -10,18 +10,21 @@
 //! compiled where it is instantiated.
 
 mod runtime;
+
 mod types;
 
 mod file;
+mod wire;
+
 mod log;
 
 mod peers;
-mod wire;
 
 mod lines;
 
-mod node;
 mod office;
+
+mod node;
 
 pub use node::{Node, Setup};
 pub use office::{Health, Office, Sitting};

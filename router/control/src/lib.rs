@@ -53,6 +53,7 @@
 pub mod change_status;
 mod error;
 mod progress_log;
+
 pub mod role;
 
 pub mod shared;
