@@ -118,7 +118,7 @@ impl Node {
         (voters.log_id().map_or(0, |log_id| log_id.index), names.collect())
     }
 
-    /// Notes where the node `id` runs, which may have moved while this one could not hear it.
+    /// Updates the address of the node `id`. The log has an outdated one if that member's address has changed.
     pub fn note_place(&self, id: NodeId, voter: &Voter) {
         self.peers.note_place(id, voter);
     }

@@ -368,7 +368,7 @@ impl<'e> Explainer<'e> {
         };
         work(&mut self.losses, &mut scene);
         for (mark, kind, about) in scene.opened {
-            // Without this, an event that costs nothing more in this run would end as one that nobody has felt.
+            // An event that lost hits before this router's restart keeps its duration, even if it loses no more.
             if let Some((marked, cost)) = scene.history.cost_mut(mark)
                 && cost.hits_lost > 0
                 && marked.times == 1

@@ -1,8 +1,8 @@
 //! Estimates the reasons for misses of keys whose notes were lost with their items. This module does no I/O.
 //!
-//! A router that has restarted together with all servers of a key cannot tell a lost item from a new key. But a hash
-//! places the keys, so those that have kept a server miss for the usual reasons at the same rate. They are the control
-//! group, and only the misses beyond theirs are lost items.
+//! If a router restarts together with all replicas of a key, it cannot tell whether a miss is a lost item or a new key.
+//! Keys with a surviving replica serve as a control group: hashing spreads keys evenly, so both groups have the same
+//! rate of ordinary misses. Only the misses above that rate count as lost items.
 
 use std::collections::BTreeMap;
 
